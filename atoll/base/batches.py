@@ -42,7 +42,7 @@ def in_batches[J](
     batch_bytes = 0
     for job in jobs:
         size = size_of(job)
-        if size is None or size > MAX_OBJECT_BYTES:
+        if size is None or size > min(MAX_OBJECT_BYTES, max_bytes()):
             yield [job]
             continue
         if batch and (len(batch) == MAX_OBJECTS or batch_bytes + size > max_bytes()):

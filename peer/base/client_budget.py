@@ -5,6 +5,7 @@ wait. Anything more needs a place. Without one the request waits unread, and use
 
 `entrance`     places for reading a large head, and in a crowd for beginning any large request
 `bodies`       places for bodies that are collected in memory, by their announced size (`peer.gateway.http.inflow`)
+`answers`      places for answers to batches that are kept whole until they are sent; nothing waits for these
 `work`         places for building a page of a listing, and for fetching a chunk of a download
 `read_bytes`   how much a connection reads at once (`short_reads`), and how much of a body a new one may have unread
 `may_keep`     whether a connection may stay open after a large head or answer
@@ -15,7 +16,7 @@ BUDGET-1  The places that are taken never exceed their bound and its reserve. Wi
     only its own state, one read, and one TLS record.
 BUDGET-2  A request takes places only in the order above, and one of each kind, and work never waits for a client or an
     event. So requests that depend on each other, as in `get | put`, cannot deadlock.
-BUDGET-3  A client that stalls with a place is cut off if others wait for one.
+BUDGET-3  A client that stalls with a place is cut off if others have waited for one for seconds.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ ENTRANCE_PLACES, ENTRANCE_RESERVE = 96, 16
 """Each reserve is for users who have no place yet (TURN-2)."""
 BODIES_BYTES, BODIES_RESERVE_BYTES = 16 << 20, 4 << 20
 """A body takes about twice its size once it is parsed."""
+ANSWERS_BYTES = 16 << 20
 WORK_PLACES, WORK_RESERVE = 64, 8
 """More than the buffers for clients, so that downloads still notice a shortage of those (SEND-2)."""
 FEW_CONNECTIONS = 16
@@ -48,6 +50,7 @@ class ClientBudget:
     def __init__(self, now: Callable[[], float], machine: Budget = PLENTY) -> None:
         self.entrance = Turns(now, ENTRANCE_PLACES, ENTRANCE_RESERVE)
         self.bodies = Turns(now, machine.scaled(BODIES_BYTES), BODIES_RESERVE_BYTES, "large requests")
+        self.answers = Turns(now, machine.scaled(ANSWERS_BYTES), reserve=0)
         self._work = Turns(now, WORK_PLACES, WORK_RESERVE, "listings and downloads")
         self.connections = 0
         self._buffer = memoryview(bytearray(self.read_bytes))

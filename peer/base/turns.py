@@ -22,6 +22,24 @@ STUCK_S = 30.0
 NEWEST_FIRST_S = 10.0
 
 
+class Lane(NamedTuple):
+    """A user's requests of one kind. Each lane counts as a user, so that a fast request need not wait for slow ones."""
+
+    user: Hashable
+    is_fast: bool
+    is_large: bool = True
+
+
+class Shortage(NamedTuple):
+    """How long requests have waited for a turn."""
+
+    waited_s: float = 0.0
+    """The longest wait."""
+    blocked_s: float = 0.0
+    """For how long no turn has begun, although a fast lane or a user without any turn waits. Other requests would gain
+    nothing from the turn of a slow client."""
+
+
 class _Request(NamedTuple):
     granted: asyncio.Future[None]
     amount: int
@@ -38,17 +56,25 @@ class Turns:
         self._held: dict[Hashable, int] = {}
         self._queues: dict[Hashable, deque[_Request]] = {}  # in the order of the rotation
         self._wasted_s: dict[Hashable, float] = {}  # when a user who waits last wasted a turn
-        self._progress_s = 0.0
+        self._progress_s = self._granted_s = 0.0
         self._advances = self._refusals = 0
 
     async def take(self, user: Hashable, amount: int = 1) -> Callable[[], None]:
         """Wait for a turn, and return the function that ends it. Raises Unavailable (TURN-3)."""
         amount = min(max(1, amount), self._bound)
-        if not self._queues and self._lent + amount <= self._bound:
+        if self.has_room(amount):
             self._lend(user, amount)
         else:
             await self._wait(user, _Request(asyncio.get_running_loop().create_future(), amount, self._now()))
         return partial(self._end, user, amount)
+
+    def has_room(self, amount: int = 1) -> bool:
+        """Whether `take` would neither wait nor draw on the reserve."""
+        return not self._queues and self._lent + amount <= self._bound
+
+    @property
+    def is_idle(self) -> bool:
+        return not self._lent
 
     def note_progress(self) -> None:
         """A turn has achieved something. Its end does not count, as its work may have failed."""
@@ -69,6 +95,15 @@ class Turns:
     @property
     def waiting_since_s(self) -> float | None:
         return min((queue[0].since_s for queue in self._queues.values()), default=None)
+
+    def shortage(self) -> Shortage:
+        now_s = self._now()
+        waited_s = blocked_s = 0.0
+        for user, queue in self._queues.items():
+            waited_s = max(waited_s, now_s - queue[0].since_s)
+            if user not in self._held or (isinstance(user, Lane) and user.is_fast):
+                blocked_s = max(blocked_s, now_s - max(queue[0].since_s, self._granted_s))
+        return Shortage(waited_s, blocked_s)
 
     async def _wait(self, user: Hashable, request: _Request) -> None:
         self._queues.setdefault(user, deque()).append(request)
@@ -107,7 +142,8 @@ class Turns:
         while self._queues:
             user = next(iter(self._queues))
             if not self._fits(user):
-                user = next((other for other in self._queues if other not in self._held), user)
+                without_turn = (other for other in self._queues if other not in self._held)
+                user = next(filter(self._fits, without_turn), user)
                 if not self._fits(user):
                     return
             request = self._next(user)
@@ -118,6 +154,7 @@ class Turns:
             else:
                 self._wasted_s.pop(user, None)
             self._lend(user, request.amount)
+            self._granted_s = self._now()
             request.granted.set_result(None)
 
     def _next(self, user: Hashable) -> _Request:

@@ -21,6 +21,7 @@ class Inflow:
     def __init__(self, transport: asyncio.Transport, budget: ClientBudget) -> None:
         self._transport = transport
         self._entrance = budget.entrance
+        self.budget = budget
         self.bodies = budget.bodies
         self.is_waiting = False
         self.entry: asyncio.Task[None] | None = None

@@ -77,6 +77,14 @@ class Outflow:
             if has_arrived or self._is_lost:
                 return
 
+    async def wait_until_sent(self, limit_s: float) -> None:
+        """Wait until all that was written has reached the client, but at most about `limit_s`. The kernel does not
+        report that, so this looks less and less often."""
+        waited_s = 0.0
+        while self.is_sending and not self._is_lost and waited_s < limit_s:
+            await asyncio.sleep(pause_s := min(1.0, max(0.005, waited_s / 2)))
+            waited_s += pause_s
+
     @property
     def is_proven(self) -> bool:
         """Whether the client has accepted more than socket buffers hold, which proves that it reads."""

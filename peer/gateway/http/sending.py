@@ -170,7 +170,7 @@ class Sender(Transfer):
         """Send bytes that are not in a pool buffer."""
         view = memoryview(data)
         while view:
-            await self._wait_for_room()
+            await self.wait_for_room()
             view = view[self._offer(view) :]
 
     async def send_object(
@@ -185,7 +185,7 @@ class Sender(Transfer):
             while start < stop:
                 asked = min(self.round_bytes or stop, stop - start)
                 if begun is None:
-                    await self._wait_for_room()
+                    await self.wait_for_room()
                     ahead = asked > self._objects.pool.chunk_bytes
                     pieces = self._objects.read(found, start, start + asked, ahead=ahead)
                     begun = await anext(pieces), pieces
@@ -240,7 +240,7 @@ class Sender(Transfer):
                 waited_s, stalled_s = waited_s + took_s, stalled_s + took_s
         return sent
 
-    async def _wait_for_room(self) -> None:
+    async def wait_for_room(self) -> None:
         """Needs no timeout: `Transfers` aborts a client that makes no progress."""
         while not self.outflow.has_room:
             await self.outflow.wait(STALL_S)

@@ -6,6 +6,7 @@ MANY-1  A batch only saves requests. Each object has its own permit, operation i
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Sequence
 from time import perf_counter
@@ -23,11 +24,12 @@ from peer.gateway.api.context import Call
 from peer.gateway.api.data.objects import ETag, headers_for, permitted_put
 from peer.gateway.api.declare import OPERATION, Answer, Raw, route
 from peer.gateway.api.errors import KeyProblem, error_fields, member_names
-from peer.gateway.api.headers import METADATA_PREFIX, STORED
+from peer.gateway.api.headers import DIGESTS, METADATA_PREFIX, STORED
 from peer.gateway.http.accesslog import ACCESS_LOG
 from peer.gateway.http.accounting import GONE
 from peer.gateway.http.context import Subject
-from peer.gateway.http.protocol import inflow_of, may_have_left
+from peer.gateway.http.protocol import expect_writes, inflow_of, may_have_left
+from peer.gateway.http.sending import MIN_TLS_BYTES, Sender
 from peer.identity.access.actions import Action
 from peer.identity.access.gate import separate_permits
 from peer.objects.names import check_key
@@ -36,7 +38,10 @@ from peer.objects.upload import BytesBody
 MAX_BODY_BYTES: Final = 2 << 20
 """Enough for MAX_BYTES, and for MAX_OBJECTS with the longest names and headers."""
 MAX_HEADERS: Final = 128
+ROUND_BYTES: Final = 64 * 1024
+"""An answer that is not kept whole waits for its client after so many bytes."""
 _PUT_HEADERS: Final = {"content-type", *(header.name.lower() for header in (OPERATION, *STORED))}
+_TYPE: Final = {"Content-Type": MSGPACK}
 
 
 class BatchPut(Struct, forbid_unknown_fields=True):
@@ -83,15 +88,21 @@ _RESULTS: Final = Answer(
 
 @route(
     "POST /v1/buckets/{bucket}/put", "put_objects", Action.PutObject, by_handler=True,
-    raw=Raw("The objects with their bytes.", {MSGPACK: BatchPuts}), answers=[_RESULTS],
+    raw=Raw("The objects with their bytes.", {MSGPACK: BatchPuts}), headers=DIGESTS, answers=[_RESULTS],
 )  # fmt: skip
 async def put_objects(call: Call, bucket: str) -> web.StreamResponse:
     """Store up to 100 objects of up to 128 KiB each, with a body of up to 2 MiB.
 
     Each object is stored as by a single put without conditions, and independently of the others. The status is 200 even
     if some objects have an error. It is 503 if no majority answers for any of them. A malformed entry, a name that is
-    given twice, or one outside the grants of the access key, fails the whole request.
+    given twice, or one outside the grants of the access key, fails the whole request. So does a condition, or a header
+    for an object, on the request itself.
     """
+    for name in map(str.lower, call.request.headers):
+        if name.startswith(METADATA_PREFIX) or name in _PUT_HEADERS - {"content-type", "cache-control"}:
+            raise invalid_argument(
+                f"give {name[:80]!r} in the `headers` of each object, not for the whole batch"
+            )
     entries = (await _read(call, bucket, BatchPuts)).objects
     if len({entry.key for entry in entries}) < len(entries):
         raise invalid_argument("the body names an object twice; send each object once")
@@ -106,12 +117,13 @@ async def put_objects(call: Call, bucket: str) -> web.StreamResponse:
         return BatchResult(head.etag, UNSET if head.is_null else head.version)
 
     subjects: list[Subject] = [(bucket, entry.key.encode(), None) for entry in entries]
-    return await _answer(call, Action.PutObject, "put_object", subjects, put)
+    results = await _Batch(call, Action.PutObject, "put_object", subjects, put).run(range(len(entries)))
+    return web.Response(body=msgspec.msgpack.encode(BatchResults(results)), headers=_TYPE)
 
 
 @route(
     "POST /v1/buckets/{bucket}/get", "get_objects", Action.GetObject, by_handler=True,
-    raw=Raw("The names of the objects.", {MSGPACK: BatchGets}), answers=[_RESULTS],
+    raw=Raw("The names of the objects.", {MSGPACK: BatchGets}), headers=DIGESTS, answers=[_RESULTS],
 )  # fmt: skip
 async def get_objects(call: Call, bucket: str) -> web.StreamResponse:
     """Download up to 100 objects of up to 128 KiB each, and 768 KiB together.
@@ -121,8 +133,6 @@ async def get_objects(call: Call, bucket: str) -> web.StreamResponse:
     them. A malformed entry, or one outside the grants of the access key, fails the whole request.
     """
     entries = (await _read(call, bucket, BatchGets)).objects
-    # The answer is collected in memory, like the body of a request, and then copied once (BUDGET-1).
-    await inflow_of(call.request).admit_body((call.principal.caller, True), MAX_BYTES)
     room_bytes = MAX_BYTES
 
     async def get(at: int, key: bytes) -> BatchResult:
@@ -141,7 +151,45 @@ async def get_objects(call: Call, bucket: str) -> web.StreamResponse:
         return BatchResult(headers=await headers_for(permit, found.head), data=data)
 
     subjects = [(bucket, entry.key.encode(), entry.version) for entry in entries]
-    return await _answer(call, Action.GetObject, "get_object", subjects, get)
+    batch = _Batch(call, Action.GetObject, "get_object", subjects, get)
+    places = inflow_of(call.request).budget.answers
+    if not places.has_room(MAX_BYTES):  # slow readers may hold them for minutes
+        return await _send_one_by_one(call, batch, len(entries))
+    end_turn = await places.take(call.principal.caller, MAX_BYTES)
+    try:
+        answer = msgspec.msgpack.encode(BatchResults(await batch.run(range(len(entries)))))
+        with Sender(call, 200, _TYPE) as sender:
+            sender.response.content_length = len(answer)
+            await sender.begin()
+            await sender.send_bytes(answer)
+            return await sender.end()
+    finally:
+        end_turn()
+
+
+async def _send_one_by_one(call: Call, batch: _Batch, count: int) -> web.StreamResponse:
+    """Send the same answer with the memory of a single get: objects are read only as the client takes them."""
+    opening = msgspec.msgpack.encode({"results": [None] * count})[:-count]  # each None is one byte
+    piece = opening + msgspec.msgpack.encode((await batch.run(range(1)))[0])
+    unconfirmed_bytes, failure = 0, None
+    expect_writes(call.request, MIN_TLS_BYTES)
+    with Sender(call, 200, _TYPE) as sender:
+        await sender.begin()
+        for following in range(1, count + 1):
+            for start in range(0, len(piece), MIN_TLS_BYTES):
+                await sender.wait_for_room()
+                await sender.send(sender.response, piece[start : start + MIN_TLS_BYTES])
+            unconfirmed_bytes, piece = unconfirmed_bytes + len(piece), b""
+            if following == count:
+                break
+            if unconfirmed_bytes >= ROUND_BYTES:
+                await sender.outflow.wait_until_sent(call.context.limits.idle_body_s)
+                unconfirmed_bytes = 0
+            try:
+                piece = failure or msgspec.msgpack.encode(await batch.run_alone(following))
+            except Unavailable as error:  # the rest is not tried, as each object might take seconds to fail
+                piece = failure = msgspec.msgpack.encode(batch.failed(error))
+        return await sender.end()
 
 
 async def _read[T](call: Call, bucket: str, kind: type[T]) -> T:
@@ -156,44 +204,62 @@ async def _read[T](call: Call, bucket: str, kind: type[T]) -> T:
         ) from None
 
 
-async def _answer(
-    call: Call, action: Action, operation: str, subjects: Sequence[Subject],
-    work: Callable[[int, bytes], Awaitable[BatchResult]],
-) -> web.StreamResponse:  # fmt: skip
-    """Run `work` with the index and the key of each subject (MANY-1). `operation` is that of the single request."""
-    context, bucket = call.context, subjects[0][0]
-    keys = [check_key(key) for _, key, _ in subjects]
-    for key in keys:
-        context.gate.check(call.principal, action, bucket, key)
-    places = inflow_of(call.request).bodies
+class _Batch:
+    """Runs `work` with the index and the key of each subject (MANY-1). `operation` is that of the single request."""
 
-    async def run(at: int) -> BatchResult:
+    def __init__(
+        self, call: Call, action: Action, operation: str, subjects: Sequence[Subject],
+        work: Callable[[int, bytes], Awaitable[BatchResult]],
+    ) -> None:  # fmt: skip
+        """Raises if a key is malformed, or outside the grants of the access key."""
+        self._call, self._operation, self._subjects, self._work = call, operation, subjects, work
+        self._bucket = subjects[0][0]
+        self._keys = [check_key(key) for _, key, _ in subjects]
+        for key in self._keys:
+            call.context.gate.check(call.principal, action, self._bucket, key)
+
+    async def run(self, indexes: range) -> list[BatchResult]:
+        """Raises Unavailable if that is the error of all these objects, so that the client tries another peer."""
+        call, context = self._call, self._call.context
+        outcomes = await context.batches.run(
+            [self._keys[at] for at in indexes],
+            lambda at: self._run_one(indexes[at]),
+            lambda: context.gate.reach(call.principal, self._bucket, call),
+        )
+        unavailable = [outcome for outcome in outcomes if isinstance(outcome, Unavailable)]
+        if len(unavailable) == len(outcomes):
+            raise next((error for error in unavailable if isinstance(error, UnknownOutcome)), unavailable[0])
+        return [self.failed(outcome) if isinstance(outcome, AtollError) else outcome for outcome in outcomes]
+
+    async def run_alone(self, at: int) -> BatchResult:
+        """For further objects, after `run` has found the bucket. Raises Unavailable."""
+        try:
+            async with self._call.context.batches.turns:
+                await asyncio.sleep(0)  # cached objects need no wait, so a crowd would block the event loop
+                return await self._run_one(at)
+        except Unavailable:
+            raise
+        except AtollError as error:
+            return self.failed(error)
+
+    def failed(self, error: AtollError) -> BatchResult:
+        return BatchResult(error=KeyProblem(**error_fields(error, member_names(self._call.context.replica))))
+
+    async def _run_one(self, at: int) -> BatchResult:
+        call = self._call
         # An interrupted command may be repeated at once. It would send again what is stored after its listing.
         if may_have_left(call.request):
             raise Invalid("not tried, as the client has closed the connection", code="IncompleteBody")
         began_s, status, error = perf_counter(), GONE, None
         try:
             with separate_permits():
-                result = await work(at, keys[at])
+                result = await self._work(at, self._keys[at])
             status = 200
-            places.note_progress()
+            inflow_of(call.request).bodies.note_progress()
             return result
         except AtollError as problem:
             status, error = problem.status, problem
             raise
         finally:
-            context.requests.count(operation, status, perf_counter() - began_s, error)
-            ACCESS_LOG.item(call, subjects[at], status, error, operation=operation)
-
-    outcomes = await context.batches.run(keys, run, lambda: context.gate.reach(call.principal, bucket, call))
-    unavailable = [outcome for outcome in outcomes if isinstance(outcome, Unavailable)]
-    if len(unavailable) == len(outcomes):  # so that the client tries another peer
-        raise next((error for error in unavailable if isinstance(error, UnknownOutcome)), unavailable[0])
-    names = member_names(context.replica)
-    results = [
-        BatchResult(error=KeyProblem(**error_fields(outcome, names)))
-        if isinstance(outcome, AtollError)
-        else outcome
-        for outcome in outcomes
-    ]
-    return web.Response(body=msgspec.msgpack.encode(BatchResults(results)), headers={"Content-Type": MSGPACK})
+            call.context.requests.count(self._operation, status, perf_counter() - began_s, error)
+            ACCESS_LOG.item(call, self._subjects[at], status, error, operation=self._operation)

@@ -2,18 +2,24 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
+import socket
+from base64 import b64encode
+from contextlib import ExitStack
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import msgpack
 import pytest
 
 from atoll.base.batches import MAX_BYTES, MAX_OBJECT_BYTES, MAX_OBJECTS
 from atoll.client.transfers.batches import Batches, SmallPut
+from peer.base.client_budget import ANSWERS_BYTES
 from tests.support.cli.runner import on_cluster
 from tests.support.cluster.world import FEW, ClusterWorld
-from tests.support.waiting import wait_until
+from tests.support.waiting import DEADLINE_S, wait_until
 
 atoll = pytest.fixture(on_cluster)
 
@@ -45,6 +51,59 @@ def read(folder: Path):
     return {
         path.relative_to(folder).as_posix(): path.read_bytes() for path in folder.rglob("*") if path.is_file()
     }
+
+
+WRONG_MD5, WRONG_SHA256 = {"Content-MD5": "A" * 22 + "=="}, {"Content-Digest": f"sha-256=:{'A' * 43}=:"}
+CONDITIONS = (
+    {"If-None-Match": "*"},
+    {"If-Match": '"x"'},
+    {"If-Unmodified-Since": "Sat, 01 Jan 2000 00:00:00 GMT"},
+)
+
+
+def test_a_write_of_several_objects_honours_or_refuses_the_headers_of_its_request(cluster, bucket):
+    def post(route, body, headers):
+        return cluster.call("POST", f"/v1/buckets/{bucket}/{route}", body, headers).code
+
+    send(cluster, bucket, "put", {"key": "k", "data": b"old"})
+    batch = msgpack.packb({"objects": [{"key": "k", "data": b"new"}]})
+    for route, body in (("put", batch), ("delete", b'{"objects": [{"key": "k"}]}')):
+        assert {post(route, body, headers) for headers in CONDITIONS} == {"InvalidArgument"}
+        assert {post(route, body, headers) for headers in (WRONG_MD5, WRONG_SHA256)} == {"BadDigest"}
+    for headers in ({"X-Atoll-Meta-A": "b"}, {"x-atoll-tags": "a=b"}, {"X-Atoll-Operation": "0" * 16}):
+        assert post("put", batch, headers) == "InvalidArgument"
+    form = b'--b\r\nContent-Disposition: form-data; name="file"; filename="k"\r\n\r\nnew\r\n--b--\r\n'
+    assert (
+        post("upload", form, WRONG_MD5 | {"Content-Type": "multipart/form-data; boundary=b"})
+        == "InvalidArgument"
+    )
+    assert send(cluster, bucket, "get", {"key": "k"})[0]["data"] == b"old"
+    right = {"Content-MD5": b64encode(hashlib.md5(batch).digest()).decode()}
+    assert cluster.call("POST", f"/v1/buckets/{bucket}/put", batch, right).status == 200
+    assert send(cluster, bucket, "get", {"key": "k"})[0]["data"] == b"new"
+
+
+def test_readers_that_hold_all_places_for_answers_neither_delay_nor_change_another_answer(cluster, bucket):
+    def ask(objects):
+        body, sock = msgpack.packb({"objects": objects}), stack.enter_context(socket.socket())
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+        sock.settimeout(DEADLINE_S)
+        sock.connect(("127.0.0.1", urlsplit(cluster.api_url()).port))
+        head = f"POST /v1/buckets/{bucket}/get HTTP/1.1\r\nHost: x\r\nContent-Length: {len(body)}\r\n"
+        sock.sendall(f"{head}Authorization: Bearer {':'.join(cluster.credentials)}\r\n\r\n".encode() + body)
+        return b"Transfer-Encoding: chunked" in sock.recv(2048)
+
+    files = {"large": os.urandom(MAX_OBJECT_BYTES), "tiny": b"x"}
+    send(cluster, bucket, "put", *({"key": key, "data": data} for key, data in files.items()))
+    wanted = [{"key": key} for key in ("missing", "large", "tiny", "missing", "large")]
+    whole = send(cluster, bucket, "get", *wanted)
+    full = [{"key": "large"}] * (MAX_BYTES // MAX_OBJECT_BYTES)
+    with ExitStack() as stack:
+        assert any(ask(full) for _ in range(ANSWERS_BYTES // MAX_BYTES + 1)), "all answers are kept whole"
+        assert send(cluster, bucket, "get", *wanted) == whole
+        assert errors(send(cluster, bucket, "get", *full, {"key": "tiny"}))[-2:] == [None, "EntityTooLarge"]
+    with ExitStack() as stack:
+        wait_until(lambda: not ask(wanted[2:3]), "the places are free again")
 
 
 def test_an_object_of_a_batch_equals_that_of_a_single_request(cluster, bucket):
@@ -167,7 +226,7 @@ def test_encrypted_objects_are_logged_and_counted_one_by_one(tmp_path):
     key.chmod(0o600)
     log, marker = tmp_path / "access.log", b"a sentence that no disk may have"
     options = [*FEW, "--encryption-key-file", str(key), "--access-log", str(log)]
-    files = {f"{number}": marker * size for number, size in enumerate([1, 2, 3, 2000] * 30)}
+    files = {f"{number}": marker * size for number, size in enumerate([1, 2, 3] * 39 + [800])}
     write(tmp_path / "src", files)
     with ClusterWorld(tmp_path / "peers", 1, replicas=1, options=options) as world:
         for command in (
@@ -189,4 +248,4 @@ def test_encrypted_objects_are_logged_and_counted_one_by_one(tmp_path):
             one for one in metrics if "requests_total{" in one and f'"{operation}"' in one and '"200"' in one
         )
         assert float(counted.split()[-1]) == len(files)
-        assert sum(line["operation"] == f"{operation}s" for line in lines) == 3
+        assert sum(line["operation"] == f"{operation}s" for line in lines) == 2
