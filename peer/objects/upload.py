@@ -28,7 +28,7 @@ from atoll.errors import Corrupt, Invalid, Unavailable
 from peer.base.buffers import BufferPool, Lease
 from peer.base.client_budget import ClientBudget
 from peer.base.memory import PLENTY, Budget
-from peer.base.turns import Turns
+from peer.base.turns import Lane, Shortage, Turns
 from peer.objects import fields
 from peer.objects.callers import CALLER
 from peer.objects.compression import compress_chunk, decompress_chunk, looks_compressible
@@ -157,9 +157,7 @@ class Queues:
     """
 
     def __init__(self, env: Env, pool: BufferPool, budget: Budget) -> None:
-        self._env = env
         self._pool = pool
-        self._filled_s = 0.0
         self._is_failing = False
         self.buffers = Turns(env.now, max(1, 2 * pool.bound // 3), reserve=2)
         """The rest of the pool is left to reads. One user's slow and fast uploads together leave a reserve to another."""
@@ -177,7 +175,7 @@ class Queues:
         def returned() -> None:
             end_turn() if threading.get_ident() == thread else loop.call_soon_threadsafe(end_turn)
 
-        end_turn = await self.buffers.take((CALLER.get(), is_slow))
+        end_turn = await self.buffers.take(Lane(CALLER.get(), is_fast=not is_slow))
         try:
             lease = await self._pool.take(BUFFER_WAIT_S)
         except BaseException:
@@ -194,7 +192,7 @@ class Queues:
             self.clients.bodies.note_progress()  # its holders may be waiting for this buffer
 
     def note_wasted(self, *, is_slow: bool) -> None:
-        self.buffers.note_wasted((CALLER.get(), is_slow))
+        self.buffers.note_wasted(Lane(CALLER.get(), is_fast=not is_slow))
 
     def note_moving(self) -> None:
         """Count a partial transfer as progress: on a slow link, a whole chunk may take longer than TURN-3 waits."""
@@ -203,23 +201,18 @@ class Queues:
         self.clients.bodies.note_progress()
 
     def note_stored(self) -> None:
-        self.note_filled()  # the next client is not to blame for the time that the disks took
         self._is_failing = False
         self.note_moving()
 
     def note_failed(self) -> None:
         self._is_failing = True
 
-    def note_filled(self) -> None:
-        self._filled_s = self._env.now()
-
-    @property
-    def starved_s(self) -> float | None:
-        """For how long uploads have waited for a turn while no client has filled a buffer. 0 if requests only wait for
-        a buffer, None if none waits."""
-        if (since_s := self.buffers.waiting_since_s) is not None:
-            return self._env.now() - max(since_s, self._filled_s)
-        return 0.0 if self._pool.stats.waiting else None
+    def shortage(self) -> Shortage:
+        """The shortage of buffers, as far as the clients that hold them are its cause, and not the disks."""
+        if self.disks.waiting_since_s is not None:
+            return Shortage()
+        shortage = self.buffers.shortage()
+        return shortage if self.disks.is_idle else shortage._replace(blocked_s=0.0)
 
 
 class VerifyingWriter(NamedTuple):
@@ -360,9 +353,8 @@ class Uploads:
             lease.select(wanted.stop, start=wanted.start)
             return lease.hand_on()
 
-    @property
-    def starved_s(self) -> float | None:
-        return self.queues.starved_s
+    def shortage(self) -> Shortage:
+        return self.queues.shortage()
 
     @property
     def lacks_buffers(self) -> bool:
@@ -500,7 +492,6 @@ class Upload:
             if not self._size and not more and not pending:
                 self._window = None  # the only chunk
             self._size += filled
-            self._queues.note_filled()
             while len(self._tasks) >= IN_FLIGHT:
                 await self._collect()
             lease.select(filled)

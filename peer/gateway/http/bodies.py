@@ -12,7 +12,8 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections.abc import Collection, Hashable, Iterator
+from collections import Counter
+from collections.abc import Collection, Hashable, Iterator, Sequence
 from typing import Self
 
 from aiohttp import ClientError, HttpVersion11, web
@@ -20,6 +21,7 @@ from aiohttp.http_exceptions import HttpProcessingError
 
 from atoll.errors import Invalid
 from peer.base.client_budget import FREE_BYTES
+from peer.base.turns import Lane, Shortage
 from peer.gateway.http.accounting import STREAMED_BYTES, Requests
 from peer.gateway.http.digests import Digest
 from peer.gateway.http.limits import HttpLimits
@@ -40,9 +42,11 @@ BODY_ERRORS = (
 """What reading a request's body may raise because of the client: it disconnected, or sent a malformed body."""
 FEW_BYTES = 4096
 MIN_UPLOAD_BYTES_S = 64 * 1024
-"""An upload slower than this may be aborted if it holds a buffer that other requests wait for."""
-MIN_COLLECTED_BYTES_S = 4096
-"""The same for a body that holds a place in the budget. It is lower, as a place is cheaper than a buffer."""
+"""A user with several uploads below this rate may lose one, if their buffers block other requests."""
+MIN_STEADY_BYTES_S = 4096
+"""Any body below this rate may be aborted, if its buffer or its place blocks other requests."""
+PROBE_BYTES, PROBE_STEPS, PROBE_STEP_S = 64 * 1024, 20, 0.01
+"""While places are short, a body counts as fast if so many bytes arrive within so many steps."""
 MAX_QUEUED_BYTES = 48 * 1024 * 1024
 """The limit on the answers that a port's connections hold while waiting for their clients to read."""
 
@@ -59,21 +63,16 @@ class Transfers:
         self.requests = requests
         self._objects = objects
         self.limits = limits
+        self._cut_s = -math.inf  # when an upload last lost its buffer
 
     def cut_idle(self) -> None:
         """Abort the connections whose client has kept the peer waiting for more than `idle_body_s`.
 
-        While requests wait for buffers, also abort uploads that hold a buffer and stall for `pressed_body_s`. That timeout
-        drops to a fifth once the shortage has lasted `pressed_body_s`, so that many stalled clients are cleared quickly.
-        While requests wait for places, abort the bodies that hold one and stall for `pressed_body_s` (BUDGET-3).
+        Also abort the bodies that waste a place or a buffer that others wait for (`Body.wastes`, BUDGET-3).
         Above MAX_QUEUED_BYTES, abort the readers that have stalled longest, provided that they have stopped reading.
         """
         limits = self.limits
-        starved_s = self._objects.uploads.starved_s if self.active else None
-        pressed_s = limits.pressed_body_s
-        if starved_s is not None and starved_s > pressed_s:
-            pressed_s /= 5
-        queued_bytes = 0
+        queued_bytes, bodies = 0, []
         for waited_s, client in sorted(self._waiting_clients(), key=lambda pair: pair[0]):
             if waited_s > limits.idle_body_s:
                 self._cut(client, f"no byte of the body came for {limits.idle_body_s:g} s")
@@ -81,10 +80,30 @@ class Transfers:
                 queued_bytes += (own_bytes := client.queued_bytes)
                 if own_bytes and queued_bytes > MAX_QUEUED_BYTES:
                     self.cut_if_stalled(client)
-            elif client.wastes_place(limits.pressed_body_s):
-                self._cut(client, "the body came too slowly while other requests waited for its memory")
-            elif starved_s is not None and client.has_buffer and client.stalls(pressed_s):
-                self._cut(client, "the body came too slowly while other requests waited for its buffer")
+            else:
+                bodies.append(client)
+        if holders := [body for body in bodies if body.has_place]:
+            self._free_places(holders)
+        if holders := [body for body in bodies if body.has_buffer]:
+            self._free_buffers(holders)
+
+    def _free_places(self, holders: Sequence[Body]) -> None:
+        shortage = inflow_of(holders[0]._request).bodies.shortage()
+        for body in holders:
+            if body.wastes(shortage, self.limits.pressed_body_s):
+                self._cut(body, "the body came too slowly while other requests waited for its memory")
+
+    def _free_buffers(self, holders: Sequence[Body]) -> None:
+        shortage, limit_s = self._objects.uploads.shortage(), self.limits.pressed_body_s
+        wasting = [body for body in holders if body.wastes(shortage, limit_s)]
+        if shortage.waited_s > limit_s and time.monotonic() < self._cut_s + limit_s:
+            # The buffers that were just freed may have gone to more of a stalled crowd, which must be cleared quickly.
+            wasting = [body for body in holders if body in wasting or body.never_began(limit_s / 5)]
+        if not wasting and shortage.blocked_s > limit_s and time.monotonic() > self._cut_s + limit_s:
+            wasting = _one_of_many([body for body in holders if body.is_below(MIN_UPLOAD_BYTES_S, limit_s)])
+        for body in wasting:
+            self._cut_s = time.monotonic()
+            self._cut(body, "the body came too slowly while other requests waited for its buffer")
 
     def cut_if_stalled(self, outflow: Outflow) -> bool:
         """Abort a download whose memory another request needs, if it has stopped reading (`Outflow.stalls`)."""
@@ -106,6 +125,13 @@ class Transfers:
             client.cut(reason)
         else:
             client.abort()
+
+
+def _one_of_many(slow: Sequence[Body]) -> list[Body]:
+    """Of the user with the most slow uploads, the one that has least in its buffer. A user's only one is spared."""
+    counts = Counter(body.caller for body in slow)
+    several = [body for body in slow if counts[body.caller] > 1]
+    return sorted(several, key=lambda body: (-counts[body.caller], body._held_bytes))[:1]
 
 
 class Transfer:
@@ -151,7 +177,7 @@ class Body(Transfer):
 
     __slots__ = (
         "_cut_reason", "_digests", "_held_bytes", "_held_s", "_left", "_owes_100", "_place_user",
-        "_waiting_since_s", "collects_bytes", "has_buffer", "size",
+        "_waiting_since_s", "caller", "collects_bytes", "has_buffer", "size",
     )  # fmt: skip
 
     def __init__(
@@ -161,6 +187,7 @@ class Body(Transfer):
         super().__init__(request, transfers)
         self.size = request.content_length
         self._left = self.size
+        self.caller: Hashable = None  # known once it has had a buffer
         self._cut_reason = ""
         self._waiting_since_s = math.inf
         self.has_buffer = False  # whether it is filling a pool buffer, which only an abort can free
@@ -183,11 +210,11 @@ class Body(Transfer):
             digest.check()
 
     def holds_buffer(self, yes: bool) -> None:
-        """Record whether the upload is filling a buffer, and restart the rate measurement for `stalls`."""
+        """Record whether the upload is filling a buffer, and restart the rate measurement for `is_below`."""
         self.has_buffer = yes
         self._held_bytes, self._held_s = 0, 0.0
         if yes:
-            self.collects_bytes = 0
+            self.collects_bytes, self.caller = 0, CALLER.get()
             if self._place_user is not None:
                 self._place_user = None
                 inflow_of(self._request).release()
@@ -203,16 +230,32 @@ class Body(Transfer):
     async def make_room(self) -> None:
         """Wait for a place, which lasts until the upload gets a buffer or the handler returns. Raises Unavailable."""
         size = min(self.size or self.collects_bytes, self.collects_bytes)
-        # A user's large bodies count as another user, so that the small ones need not wait for them.
-        user = CALLER.get(), size >= GATHER_BYTES
-        await inflow_of(self._request).admit_body(user, size)
+        inflow = inflow_of(self._request)
+        is_fast = not inflow.bodies.has_room(size) and await self._proves_fast()
+        user = Lane(CALLER.get(), is_fast, is_large=size >= GATHER_BYTES)
+        await inflow.admit_body(user, size)
         self._place_user, self._held_bytes, self._held_s = user, 0, 0.0
 
-    def wastes_place(self, limit_s: float) -> bool:
-        """Whether it stalls with a place that other requests wait for."""
-        if self._place_user is None or not self.stalls(limit_s, MIN_COLLECTED_BYTES_S):
+    async def _proves_fast(self) -> bool:
+        """Watch the connection fill with what it may read without a place (BUDGET-1). In a crowd, that is too little."""
+        content, (_, unread_bytes) = self._request.content, self._request.content.get_read_buffer_limits()
+        if min(unread_bytes, inflow_of(self._request).budget.read_bytes) < PROBE_BYTES:
             return False
-        return inflow_of(self._request).bodies.waiting_since_s is not None
+        for _ in range(PROBE_STEPS):
+            if content.is_eof() or content.total_raw_bytes >= PROBE_BYTES:
+                return True
+            await asyncio.sleep(PROBE_STEP_S)
+        return False
+
+    @property
+    def has_place(self) -> bool:
+        return self._place_user is not None
+
+    def wastes(self, shortage: Shortage, limit_s: float) -> bool:
+        """Whether it has been silent for `limit_s` while others wait, or trickles while they are blocked."""
+        if self.waited_s() > limit_s and shortage.waited_s > limit_s / 2:
+            return True
+        return shortage.blocked_s > limit_s and self.is_below(MIN_STEADY_BYTES_S, limit_s)
 
     def begin_wait(self) -> None:
         """Start the stall timer."""
@@ -239,11 +282,14 @@ class Body(Transfer):
         self._transfers.requests.body_bytes_in += count
         self._waiting_since_s = math.inf
 
-    def stalls(self, limit_s: float, min_bytes_s: int = MIN_UPLOAD_BYTES_S) -> bool:
-        """Whether no byte arrived for `limit_s`, or the upload has waited that long in total, below `min_bytes_s`."""
-        waited_s = max(0.0, self.waited_s())
-        held_s = self._held_s + waited_s
-        return waited_s > limit_s or (held_s > limit_s and self._held_bytes < held_s * min_bytes_s)
+    def is_below(self, bytes_s: int, limit_s: float) -> bool:
+        """Whether it has kept the peer waiting for `limit_s` in total with its buffer or place, at a lower rate."""
+        held_s = self._held_s + max(0.0, self.waited_s())
+        return held_s > limit_s and self._held_bytes < held_s * bytes_s
+
+    def never_began(self, limit_s: float) -> bool:
+        """Whether it has been silent for `limit_s`, and has delivered only what had piled up before it got its buffer."""
+        return self._held_s < limit_s < self.waited_s()
 
     def send_continue(self) -> None:
         """Send `100 Continue` if the client expects it. Call this after all checks that do not need the body."""

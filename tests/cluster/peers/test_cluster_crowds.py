@@ -1,4 +1,4 @@
-"""P8 under crowds: the memory of a real peer with TLS, and whether another user is served beside the crowd.
+"""P8 under crowds: the memory of a real peer, mostly with TLS, and whether another user is served beside the crowd.
 
 docs/internals/benchmarks.md has the figures.
 """
@@ -8,13 +8,14 @@ from __future__ import annotations
 import asyncio
 import json
 import resource
+import socket
 import threading
 import time
 from base64 import b64encode
 from collections import Counter
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import urlsplit
@@ -57,6 +58,9 @@ class Load(NamedTuple):
     """Of further headers, which never end."""
     body: Callable[[int], bytes] | None = None
     """Makes the body for a client's number, if any bytes will not do."""
+    read_bytes_s: int = 0
+    """If set, the clients read their answers at this rate, and leave after HOLD_S."""
+    tls: str = "auto"
 
 
 def batch_of_puts(number: int) -> bytes:
@@ -67,6 +71,10 @@ def batch_of_gets(number: int) -> bytes:
     return packb({"objects": [{"key": "small"}] * 40})
 
 
+SLOW_BATCHES = Load(
+    "api", 1000, "POST /v1/buckets/crowd/get", status=200, body=batch_of_gets, read_bytes_s=20_000
+)
+SLOW_DOWNLOADS = Load("api", 1000, "GET /v1/buckets/crowd/objects/large", status=200, read_bytes_s=20_000)
 LOADS = {
     "slow JSON": Load("api", 100, "POST /v1/buckets/crowd/delete", 7_900_000, pause_s=0.05),
     "stalled XML, S3": Load("s3", 400, "POST /crowd?delete", 1_900_000),
@@ -79,6 +87,13 @@ LOADS = {
     "downloads, S3": Load("s3", 2000, "GET /crowd/large", status=200),
     "batches of puts": Load("api", 400, "POST /v1/buckets/crowd/put", status=200, body=batch_of_puts),
     "batches of gets": Load("api", 1000, "POST /v1/buckets/crowd/get", status=200, body=batch_of_gets),
+    "batches of gets, read slowly": SLOW_BATCHES,
+    "batches of gets, read slowly, plain": SLOW_BATCHES._replace(clients=2000, tls=""),
+    "downloads, read slowly": SLOW_DOWNLOADS,
+    "downloads, read slowly, plain": SLOW_DOWNLOADS._replace(clients=2000, tls=""),
+    "batches of puts, sent slowly": Load(
+        "api", 100, "POST /v1/buckets/crowd/put", status=200, body=batch_of_puts, pause_s=0.4
+    ),
     "unfinished heads, web UI": Load("api", 2000, "GET /", padding_bytes=120_000),
     "unfinished heads, S3": Load("s3", 2000, "GET /crowd", padding_bytes=120_000),
     "idle connections": Load("api", 2000),
@@ -86,11 +101,11 @@ LOADS = {
 
 
 @pytest.fixture
-def world(tmp_path: Path) -> Iterator[ClusterWorld]:
+def world(tmp_path: Path, name: str) -> Iterator[ClusterWorld]:
     limits = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(limits[0], 4096), limits[1]))
     options = (*FEW, "--idle-connection", "10m")  # on a busy machine, the crowd takes minutes to connect
-    with ClusterWorld(tmp_path, 1, replicas=1, tls="auto", executed=True, options=options) as world:
+    with ClusterWorld(tmp_path, 1, replicas=1, tls=LOADS[name].tls, executed=True, options=options) as world:
         root = Account(world.place(0).s3_url, *world.credentials, tls=world.trust())
         assert root.send("PUT", "crowd").status == 200
         store_through([root], "crowd", (f"listed/{number}" for number in range(200)), 100)
@@ -121,7 +136,18 @@ class Crowd:
 
         async def connect() -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
             async with connecting:
-                return await asyncio.open_connection("127.0.0.1", self._port, ssl=self._world.trust())
+                if not self._load.read_bytes_s:
+                    return await asyncio.open_connection("127.0.0.1", self._port, ssl=self._world.trust())
+                sock = socket.socket()
+                sock.setsockopt(
+                    socket.SOL_SOCKET, socket.SO_RCVBUF, 16 * KIB
+                )  # as small as a slow link keeps it
+                sock.setblocking(False)
+                await asyncio.get_running_loop().sock_connect(sock, ("127.0.0.1", self._port))
+                trust = self._world.trust()
+                return await asyncio.open_connection(
+                    sock=sock, ssl=trust, server_hostname="127.0.0.1" if trust else None, limit=KIB
+                )
 
         heads = [self._head(number) for number in range(self.size)]
         streams = await asyncio.gather(*(connect() for _ in heads))
@@ -158,8 +184,18 @@ class Crowd:
                     writer.write(body[at : at + PIECE_BYTES])
                     await writer.drain()
                     await asyncio.sleep(load.pause_s)
+                if load.read_bytes_s:
+                    return await read_slowly(reader, load.read_bytes_s)
                 return await read_answer(reader, writer)
         return 0
+
+
+async def read_slowly(reader: asyncio.StreamReader, bytes_s: int) -> int:
+    status = int((await reader.readline()).split()[1])
+    for _ in range(HOLD_S):
+        await reader.readexactly(bytes_s)
+        await asyncio.sleep(1)
+    return status
 
 
 async def read_answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> int:
@@ -176,7 +212,7 @@ async def read_answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter
 
 
 class ModestClient:
-    """Another user, who sends one request at a time, each on a new connection."""
+    """Another user, who sends one request at a time, each on a new connection, and has a slow upload beside them."""
 
     def __init__(self, world: ClusterWorld) -> None:
         self._world = world
@@ -186,6 +222,18 @@ class ModestClient:
         self._s3 = Account(world.place(0).s3_url, key["access_key"], key["secret_key"], tls=world.trust())
         assert self._s3.send("PUT", "modest").status == 200
 
+    def upload_steadily(self, stop: threading.Event) -> None:
+        """Upload at 50 kB/s until `stop`, with a buffer from the start. It must succeed at the first attempt."""
+
+        def pieces() -> Iterator[bytes]:
+            yield bytes(512 * KIB)
+            while not stop.wait(0.1):
+                yield bytes(5000)
+
+        with closing(self._world.connection(0, PATIENCE_S)) as link:
+            link.request("PUT", "/v1/buckets/modest/objects/steady", pieces(), self._headers)
+            assert link.getresponse().status == 200
+
     def _api(self, method: str, path: str, body: bytes | None = None) -> int:
         self._world.forget_connections()
         return self._world.call(method, path, body, self._headers, timeout_s=PATIENCE_S).status
@@ -194,10 +242,13 @@ class ModestClient:
         """Return the seconds that each request took. Every request must succeed at the first attempt."""
         data, took_s = content(2, 256 * KIB), []
         deletion = json.dumps({"objects": [{"key": "k"}]}).encode().ljust(100_000)
+        batch = packb({"objects": [{"key": str(at), "data": data[: 20 * KIB]} for at in range(5)]})
         requests: list[Callable[[], int]] = [
             lambda: self._api("GET", "/health"),
             lambda: self._s3.send("PUT", "modest/k", body=data).status,
             lambda: self._api("GET", "/v1/buckets/modest/objects/k"),
+            lambda: self._api("POST", "/v1/buckets/modest/put", batch),
+            lambda: self._api("POST", "/v1/buckets/modest/get", packb({"objects": [{"key": "0"}] * 5})),
             lambda: self._s3.send("GET", "modest").status,
             lambda: self._api("PROPFIND", "/dav/modest/"),
             lambda: self._api("POST", "/v1/buckets/modest/delete", deletion),
@@ -217,7 +268,8 @@ def test_a_crowd_neither_exhausts_a_peer_nor_keeps_others_out(
     crowd, modest, stop = Crowd(world, LOADS[name]), ModestClient(world), threading.Event()
     forget_peaks(world)
     before_mib = memory_mib(world, 0)
-    with ThreadPoolExecutor(1) as pool:
+    with ThreadPoolExecutor(2) as pool:
+        steady = pool.submit(modest.upload_steadily, stop)
         beside = pool.submit(modest.run, stop)
         try:
             statuses = uvloop.run(crowd.run())
@@ -226,6 +278,7 @@ def test_a_crowd_neither_exhausts_a_peer_nor_keeps_others_out(
         peak_mib = memory_mib(world, 0, "VmHWM")
         record_property(f"{crowd.size} clients", f"{before_mib:.0f} MiB before, {peak_mib:.0f} at the peak")
         took_s = beside.result()
+        steady.result()
     record_property("modest client", f"{len(took_s)} requests succeeded, the slowest in {max(took_s):.1f} s")
     assert statuses == {LOADS[name].status: crowd.size}
     assert peak_mib < BUSY_MIB

@@ -15,7 +15,7 @@ import pytest
 from atoll.errors import Invalid, Unavailable
 from peer.base.buffers import BufferPool, Lease
 from peer.base.memory import Budget
-from peer.base.turns import NEWEST_FIRST_S, STUCK_S, Turns
+from peer.base.turns import NEWEST_FIRST_S, STUCK_S, Lane, Shortage, Turns
 from peer.objects.callers import CALLER, Caller
 from peer.objects.upload import Upload, Uploads
 from peer.runtime.realenv import LoopEnv
@@ -67,11 +67,11 @@ async def test_many_uploads_delay_neither_reads_nor_another_user_and_all_succeed
         for _ in range(5):
             await asyncio.sleep(4.3)
             assert peer.storing <= 4 and peer.pool.stats.lent <= 6 and not peer.uploads.lacks_buffers
-            assert peer.uploads.starved_s <= 3, "else clients that pause for a second are cut off"
+            assert peer.uploads.shortage().blocked_s <= 3, "else slow clients are cut off"
             assert await peer.upload(b"ann", 1) == pytest.approx(1, abs=0.01)
         assert max(await films) > 2 * STUCK_S
         await asyncio.sleep(3)
-        assert not peer.pool.stats.lent and peer.uploads.starved_s is None
+        assert not peer.pool.stats.lent and peer.uploads.shortage() == Shortage()
 
 
 @simulated
@@ -172,12 +172,37 @@ async def test_a_full_window_is_confirmed_without_a_turn_of_the_disks() -> None:
 
 @simulated
 async def test_a_wait_for_the_disks_is_not_held_against_the_next_client() -> None:
-    peer = Peer(straggle_s=2)
+    peer = Peer()
     films = asyncio.gather(*(peer.upload(b"bob", 1) for _ in range(20)))
     await asyncio.sleep(2.1)
-    assert peer.uploads.starved_s == pytest.approx(0.1, abs=0.01)
+    assert peer.uploads.queues.buffers.shortage().waited_s > 2 and peer.uploads.shortage() == Shortage()
     await films
-    await asyncio.sleep(3)
+
+
+@simulated
+async def test_only_a_fast_lane_or_one_without_a_turn_is_blocked_and_only_until_a_turn_begins() -> None:
+    slow, fast, other = Lane("bob", False), Lane("bob", True), Lane("ann", False)
+    for holder, waiter, blocked_s in ((slow, slow, 0), (slow, other, 9), (fast, fast, 9)):
+        turns = Turns(now, 1, reserve=0)
+        end = await turns.take(holder)
+        waits = [asyncio.ensure_future(turns.take(waiter)) for _ in range(2)]
+        await asyncio.sleep(9)
+        assert turns.shortage() == pytest.approx((9, blocked_s), abs=0.01)
+        end()
+        assert turns.shortage() == pytest.approx((9, 0), abs=0.01)
+        for wait in waits:
+            (await wait)()
+
+
+@simulated
+async def test_a_request_that_is_too_large_for_the_reserve_does_not_keep_others_from_it() -> None:
+    turns = Turns(now, 4, reserve=1)
+    end = await turns.take("bob", 4)
+    large = asyncio.ensure_future(turns.take("eve", 3))
+    await asyncio.sleep(1)
+    (await turns.take("ann"))()
+    end()
+    await large
 
 
 @simulated

@@ -24,6 +24,7 @@ import uvloop
 from atoll.errors import AtollError, Corrupt, Unavailable
 from peer.base.buffers import Lease
 from peer.base.client_budget import ClientBudget
+from peer.base.turns import Shortage
 from peer.gateway.api.context import ApiContext
 from peer.gateway.api.server import ApiServer
 from peer.gateway.http import sending
@@ -74,7 +75,7 @@ class Store:
         self.pool = OverwritingPool(buffers, chunk_bytes=1 << 20)
         self.break_at = SIZE
         self.go = asyncio.Event()
-        self.starved_s: float | None = None
+        self.short = Shortage()
         self.lacks_buffers = False
         self.uploads = self
         self.env = SimpleNamespace(now=time.monotonic)
@@ -93,6 +94,9 @@ class Store:
         if key == b"slow":
             await self.go.wait()
         return Head(self.received, "abc-1", 0, "x/y", None, b"", CHUNKS, b"")
+
+    def shortage(self) -> Shortage:
+        return self.short
 
     def has(self, count: int) -> bool:
         return self.received >= count
@@ -295,39 +299,69 @@ def test_slow_bodies_and_slow_stores_are_not_cut(clock: Clock) -> None:
     serve(store, act)
 
 
-@pytest.mark.parametrize(("piece", "cut"), [(1, True), (200_000, False)])
-def test_a_nearly_idle_upload_is_cut_only_while_others_wait_for_buffers(
-    clock: Clock, piece: int, cut: bool
+@pytest.mark.parametrize(
+    ("pieces", "shortage", "cut"),
+    [
+        pytest.param([1], Shortage(9, 9), 1, id="a trickle that blocks others"),
+        pytest.param([1], Shortage(9, 1), 0, id="a trickle beside a crowd that is served"),
+        pytest.param([0], Shortage(9, 0), 1, id="silent while others have waited"),
+        pytest.param([0], Shortage(0.1, 0.1), 0, id="silent while others wait for a moment"),
+        pytest.param([50_000], Shortage(9, 9), 0, id="a user's only slow upload"),
+        pytest.param([50_000] * 3, Shortage(9, 1), 0, id="slow ones beside a crowd that is served"),
+        pytest.param([50_000] * 3, Shortage(9, 9), 1, id="slow ones that block others"),
+        pytest.param([200_000] * 2, Shortage(9, 9), 0, id="fast ones"),
+    ],
+)
+def test_an_upload_loses_its_buffer_only_if_that_helps_a_request_that_has_waited(
+    clock: Clock, pieces: list[int], shortage: Shortage, cut: int
 ) -> None:
-    """Goal: while other requests wait for buffers, an upload that holds one is cut off if it is nearly idle, but not if
-    it is only slow. While no request waits, neither is cut off."""
+    """`pieces` has the bytes that each upload sends in a second."""
     store = Store()
 
     async def act(port: int, context: ApiContext) -> None:
-        _, writer = await asyncio.open_connection("127.0.0.1", port)
-        head = f"PUT /v1/buckets/abc/objects/held HTTP/1.1\r\n{AUTH}Content-Length: {SIZE}\r\n\r\n"
-        writer.write(head.encode())
-
-        async def trickle(seconds: int) -> None:
-            for _ in range(seconds):
-                if context.requests.idle_bodies:
-                    return
-                wanted = store.received + piece
+        writers = [(await asyncio.open_connection("127.0.0.1", port))[1] for _ in pieces]
+        for writer in writers:
+            writer.write(
+                f"PUT /v1/buckets/abc/objects/held HTTP/1.1\r\n{AUTH}Content-Length: {SIZE}\r\n\r\n".encode()
+            )
+        await until(lambda: len(context.transfers.active) == len(pieces))
+        for _ in range(8):
+            wanted = store.received + sum(pieces)
+            for writer, piece in zip(writers, pieces, strict=True):
                 writer.write(b"x" * piece)
-                # If the server's own sweep has cut the upload off meanwhile, this piece does not arrive.
-                await until(lambda wanted=wanted: store.has(wanted) or bool(context.requests.idle_bodies))  # type: ignore[misc]
-                clock.now_s += 1
-                context.transfers.cut_idle()
-
-        await trickle(20)
+            await until(partial(store.has, wanted))
+            clock.now_s += 1
+            context.transfers.cut_idle()
         assert not context.requests.idle_bodies, "nobody waits"
-        store.starved_s = 0.0
-        await trickle(20)
+        store.short = shortage
+        context.transfers.cut_idle()
         assert context.requests.idle_bodies == cut
-        writer.close()
+        for writer in writers:
+            writer.close()
         await until(lambda: not context.transfers.active)
 
     serve(store, act)
+
+
+def test_a_fast_body_does_not_wait_for_the_places_of_its_user_s_slow_ones(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("peer.base.client_budget.BODIES_BYTES", GATHER_BYTES)
+    budget = ClientBudget(lambda: 0.0)  # no request waits long enough to have another one cut off
+
+    async def act(port: int, context: ApiContext) -> None:
+        *slow, (answer, fast) = [await asyncio.open_connection("127.0.0.1", port) for _ in range(4)]
+        for _, writer in slow:
+            writer.write(put_head(SIZE) + bytes(20_000))
+        await until(lambda: budget.bodies.as_pool("").waiting == 2)
+        fast.write(put_head(2 << 20) + bytes(2 << 20))
+        await until(lambda: any(one.codes for one in context.requests.operations.values()))
+        assert b" 200 " in await answer.readline() and not context.requests.idle_bodies
+        for _, writer in (*slow, (answer, fast)):
+            writer.transport.abort()
+        await until(lambda: not context.transfers.active)
+
+    serve(Store(), act, budget=budget)
 
 
 async def body_of(client: socket.socket) -> Callable[[int], Awaitable[bytes]]:
@@ -345,7 +379,7 @@ def test_a_slow_reader_is_never_cut_and_gets_every_byte(clock: Clock, way: Way) 
     """Goal: a download at 1 KiB/s goes on, although the kernel's buffer is so large that no write ends for minutes. Others
     want its buffers meanwhile, and overwrite them."""
     store = Store()
-    store.starved_s, store.lacks_buffers = 0.0, True
+    store.lacks_buffers = True
 
     async def act(port: int, context: ApiContext) -> None:
         with await way.get(port, f"Range: bytes=0-{(12 << 20) - 1}\r\n") as client:
@@ -375,7 +409,7 @@ def test_a_stalled_reader_gives_its_buffer_back_and_may_go_on(
     async def act(port: int, context: ApiContext) -> None:
         with await Way().get(port) as client:
             await until(lambda: waiting(context))
-            store.starved_s, store.lacks_buffers = 0.0 if pressed else None, pressed
+            store.lacks_buffers = pressed
             await until(lambda: not store.in_hand)
             context.transfers.cut_idle()
             clock.now_s += 59
@@ -456,6 +490,7 @@ def test_a_body_beyond_the_budget_waits_unread_until_a_stalled_one_is_cut(
     clock: Clock, way: Way, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("peer.base.client_budget.BODIES_BYTES", GATHER_BYTES)
+    monkeypatch.setattr("peer.base.client_budget.BODIES_RESERVE_BYTES", GATHER_BYTES - 1)
     store = Store()
 
     async def act(port: int, context: ApiContext) -> None:
@@ -481,7 +516,7 @@ def test_a_body_beyond_the_budget_waits_unread_until_a_stalled_one_is_cut(
         for writer in (stalled, waiting, small):
             writer.transport.abort()
 
-    serve(store, act, way)
+    serve(store, act, way, ClientBudget(clock.monotonic))
 
 
 def test_large_heads_take_turns_and_small_ones_need_none(way: Way, monkeypatch: pytest.MonkeyPatch) -> None:
