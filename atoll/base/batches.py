@@ -11,6 +11,7 @@ MAX_OBJECT_BYTES = 128 * 1024
 MAX_BYTES = 768 * 1024
 """The contents of all objects together. With usual names and headers, a request stays below nginx's default of 1 MiB."""
 FIRST_BYTES, MIN_BYTES = 32 * 1024, 8 * 1024
+GROWTH = 4
 TARGET_S = 3.0
 """How long a batch should take. A longer one shows no progress, holds a peer's memory, and is much to repeat."""
 
@@ -30,7 +31,7 @@ class BatchSize:
         if took_s > TARGET_S:
             self.max_bytes = max(MIN_BYTES, min(self.max_bytes, fitting))
         else:  # A slow link may let the first bytes through in a burst, so they prove little.
-            self.max_bytes = max(self.max_bytes, min(fitting, self._done_bytes, MAX_BYTES))
+            self.max_bytes = max(self.max_bytes, min(fitting, GROWTH * self._done_bytes, MAX_BYTES))
 
 
 def in_batches[J](

@@ -141,11 +141,12 @@ def _run_tasks[J, R](
 ) -> Generator[JobResult[J, R]]:
     pending: set[Future[Sequence[JobResult[J, R] | _Task[J, R]]]] = set()
     further: deque[_Task[J, R]] = deque()  # these come first, which bounds the bytes that they hold
+    ahead = 0  # grows as tasks end, so that few batches are formed before the link's rate is known
     stopped = threading.Event()
     pool = ThreadPoolExecutor(workers, "transfer", initializer=_stopped.set, initargs=(stopped,))
     try:
         while True:
-            while len(pending) < 2 * workers and (
+            while len(pending) < workers + ahead and (
                 task := further.popleft() if further else next(tasks, None)
             ):
                 pending.add(pool.submit(task))
@@ -154,6 +155,7 @@ def _run_tasks[J, R](
             done, pending = wait(
                 pending, 1.0, FIRST_COMPLETED
             )  # on Windows, Ctrl-C does not interrupt a wait
+            ahead = min(workers, ahead + len(done))
             for result in chain.from_iterable(future.result() for future in done):
                 if isinstance(result, JobResult):
                     yield result

@@ -83,7 +83,7 @@ def test_neither_a_first_burst_nor_a_tiny_file_misleads_the_size_of_batches():
     sizing = BatchSize()
     sizing.note(50_000, 0.001)
     sizing.note(10, 0.1)
-    assert sizing.max_bytes == 50_000
+    assert sizing.max_bytes == 200_000
 
 
 @pytest.mark.parametrize(("up", "down"), [(["sync"], ["sync"]), (["put", "-r"], ["get", "-r"])])
