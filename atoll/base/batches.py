@@ -12,6 +12,7 @@ MAX_BYTES = 768 * 1024
 """The contents of all objects together. With usual names and headers, a request stays below nginx's default of 1 MiB."""
 FIRST_BYTES, MIN_BYTES = 32 * 1024, 8 * 1024
 GROWTH = 4
+"""A batch has at most this many times the bytes that were transferred so far."""
 TARGET_S = 3.0
 """How long a batch should take. A longer one shows no progress, holds a peer's memory, and is much to repeat."""
 
@@ -42,11 +43,11 @@ def in_batches[J](
     batch: list[J] = []
     batch_bytes = 0
     for job in jobs:
-        size = size_of(job)
-        if size is None or size > min(MAX_OBJECT_BYTES, max_bytes()):
+        size, limit = size_of(job), max_bytes()
+        if size is None or size > min(MAX_OBJECT_BYTES, limit):
             yield [job]
             continue
-        if batch and (len(batch) == MAX_OBJECTS or batch_bytes + size > max_bytes()):
+        if len(batch) == MAX_OBJECTS or batch_bytes + size > limit:
             yield batch
             batch, batch_bytes = [], 0
         batch.append(job)

@@ -94,7 +94,7 @@ def paced[F: Callable[..., Any]](command: F) -> F:
         metavar="RATE",
         expose_value=False,
         callback=check,
-        help="Bandwidth limit per second for all uploads and downloads together, as in 1MB or 8Mbit; or `none`.",
+        help="Bandwidth limit per second for all transfers together, as in 1MB or 8Mbit: at least 10kB, or `none`.",
     )(command)
 
 

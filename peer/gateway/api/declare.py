@@ -42,6 +42,7 @@ LINKS: Final = "/s/"
 """The path prefix of share links, whose token replaces credentials."""
 _AS_JSON: Final = {"Content-Type": f"{JSON}; charset=utf-8"}
 
+# Names only, as `headers` imports this module.
 _CONDITIONS: Final = ("If-Match", "If-None-Match", "If-Unmodified-Since")
 _DIGESTS: Final = ("Content-MD5", "Content-Digest")
 
@@ -183,8 +184,8 @@ class Route:
 
     @cached_property
     def _refused_headers(self) -> tuple[str, ...]:
-        """A write that ignored a condition or a hash would do what its client has tried to prevent. A handler that takes
-        one header of a group judges them all, and the hashes of JSON are checked where it is read."""
+        """A write that ignored a condition or a hash would do what its client has tried to prevent. A handler that
+        declares one header of a group must check the whole group. `read_body` checks the hashes of JSON bodies."""
         if self.method in ("GET", "HEAD") or self.is_open:
             return ()
         taken = {header.name for header in self.headers}

@@ -88,7 +88,7 @@ class Transfers:
             self._free_buffers(holders)
 
     def _free_places(self, holders: Sequence[Body]) -> None:
-        shortage = inflow_of(holders[0]._request).bodies.shortage()
+        shortage = inflow_of(holders[0]._request).budget.bodies.shortage()
         for body in holders:
             if body.wastes(shortage, self.limits.pressed_body_s):
                 self._cut(body, "the body came too slowly while other requests waited for its memory")
@@ -231,7 +231,7 @@ class Body(Transfer):
         """Wait for a place, which lasts until the upload gets a buffer or the handler returns. Raises Unavailable."""
         size = min(self.size or self.collects_bytes, self.collects_bytes)
         inflow = inflow_of(self._request)
-        is_fast = not inflow.bodies.has_room(size) and await self._proves_fast()
+        is_fast = not inflow.budget.bodies.has_room(size) and await self._proves_fast()
         user = Lane(CALLER.get(), is_fast, is_large=size >= GATHER_BYTES)
         await inflow.admit_body(user, size)
         self._place_user, self._held_bytes, self._held_s = user, 0, 0.0
@@ -269,7 +269,7 @@ class Body(Transfer):
         """Abort the connection of a stalled client. The body's reader raises an error with this reason."""
         self._cut_reason = reason
         if self._place_user is not None:
-            inflow_of(self._request).bodies.note_wasted(self._place_user)
+            inflow_of(self._request).budget.bodies.note_wasted(self._place_user)
         self.abort()
 
     def end_wait(self, count: int = 0) -> None:
@@ -278,7 +278,7 @@ class Body(Transfer):
             self._held_s += max(0.0, self.waited_s())
             self._held_bytes += count
         if self._place_user is not None:
-            inflow_of(self._request).bodies.note_progress()
+            inflow_of(self._request).budget.bodies.note_progress()
         self._transfers.requests.body_bytes_in += count
         self._waiting_since_s = math.inf
 

@@ -22,7 +22,6 @@ class Inflow:
         self._transport = transport
         self._entrance = budget.entrance
         self.budget = budget
-        self.bodies = budget.bodies
         self.is_waiting = False
         self.entry: asyncio.Task[None] | None = None
         """The task that waits for a place at the entrance, and holds it until it is cancelled."""
@@ -54,7 +53,7 @@ class Inflow:
         """Wait for a place for the current body, which lasts until `release`. Raises Unavailable (TURN-3)."""
         if self._end_body is not None:  # of an earlier attempt at this request (BUDGET-2)
             self.release()
-        self._end_body = await self._take(self.bodies, user, size_bytes)
+        self._end_body = await self._take(self.budget.bodies, user, size_bytes)
         self.leave_entrance()
 
     def release(self) -> None:

@@ -129,7 +129,8 @@ def copy_bytes(sent_bytes: int, copied_bytes: int, transfers: int) -> int:
 
 
 class Sender(Transfer):
-    """A streamed response with a Content-Length. An exception in its `with` block resets the connection."""
+    """A streamed response. Without a Content-Length, write it with `send`, which frames the chunks. An exception in its
+    `with` block resets the connection."""
 
     def __init__(
         self, call: Call[Context], status: int, headers: dict[str, str],

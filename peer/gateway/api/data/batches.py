@@ -255,7 +255,7 @@ class _Batch:
             with separate_permits():
                 result = await self._work(at, self._keys[at])
             status = 200
-            inflow_of(call.request).bodies.note_progress()
+            inflow_of(call.request).budget.bodies.note_progress()
             return result
         except AtollError as problem:
             status, error = problem.status, problem

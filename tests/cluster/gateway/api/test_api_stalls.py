@@ -504,7 +504,7 @@ def test_a_body_beyond_the_budget_waits_unread_until_a_stalled_one_is_cut(
         clock.now_s -= 10
         waiting.write(put_head(4 << 20) + bytes(4 << 20))
         requests = [body._request for body in context.transfers.active]
-        await until(lambda: inflow_of(requests[0]).bodies.waiting_since_s is not None)
+        await until(lambda: inflow_of(requests[0]).budget.bodies.waiting_since_s is not None)
         small.write(put_head(200_000) + bytes(200_000))
         assert b" 200 " in await small_answer.readline()
         unread = list(context.transfers.active)[1]._request.content
@@ -512,7 +512,7 @@ def test_a_body_beyond_the_budget_waits_unread_until_a_stalled_one_is_cut(
         clock.now_s += 10
         assert b" 200 " in await answer.readline()
         assert len(store.failures) == 1 and "waited for its memory" in str(store.failures[0])
-        assert not inflow_of(requests[0]).bodies.as_pool("").lent
+        assert not inflow_of(requests[0]).budget.bodies.as_pool("").lent
         for writer in (stalled, waiting, small):
             writer.transport.abort()
 
