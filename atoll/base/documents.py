@@ -36,7 +36,7 @@ _ENTRY_NAME: Final = re.compile(
       | [\w.-]{1,40}+ (?: [^\S\n]++ = | = (?=[^=\s]) ) )  # bare, but not base64 with its padding
     """
 )
-_MAY_BE_SECRET: Final = re.compile(r"(?i)secret|pass|token|key|auth|credential|alert|hook|command|://")
+_MAY_BE_SECRET: Final = re.compile(r"(?i)secret|pass|pwd|token|key|auth|credential|alert|hook|command|://|@")
 """Addresses and commands count, because those for alerts often contain a token."""
 
 type ParserError = json.JSONDecodeError | tomllib.TOMLDecodeError
@@ -142,7 +142,10 @@ def _json_problem(error: ValueError, show_line: bool) -> str:
         return f"is not JSON: {error}"
     if not error.doc.strip():
         return "is empty"
-    place = character_note(error) + (_line_note(error) if show_line else "")
+    is_meant_as_json = error.doc.lstrip().startswith(
+        ("{", "[")
+    )  # and is no password that was given by mistake
+    place = character_note(error) + (_line_note(error) if show_line and is_meant_as_json else "")
     return f"is not JSON: line {error.lineno}, column {error.colno} ({error.msg}){place}"
 
 
@@ -159,6 +162,8 @@ def _line_note(error: ParserError) -> str:
     line = error.doc.split("\n", error.lineno)[error.lineno - 1].strip(" \t\r")
     if not 0 < len(line) <= MAX_SHOWN_CHARACTERS:
         return ""
+    if _MAY_BE_SECRET.search(error.doc) and ('"""' in error.doc or "'''" in error.doc):
+        return ""  # within a string of several lines, it may only look like an entry
     if name := _ENTRY_NAME.match(line):
         if _MAY_BE_SECRET.search(line):
             return f"; the line begins with `{escape_unprintable(name[0])}`"

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from typing import Any
 
 import click
+from click.core import ParameterSource
 
 from atoll.errors import Invalid
 from peer.base.bandwidths import MIN_BYTES_PER_S, parse_bandwidth
@@ -85,6 +87,8 @@ def paced[F: Callable[..., Any]](command: F) -> F:
 
     def check(context: click.Context, param: click.Parameter, value: int | None) -> Any:
         if value and value < MIN_BYTES_PER_S:
+            if _is_count_for_listings(context, param):
+                return remember(context, param, None)
             raise click.BadParameter(f"give at least {MIN_BYTES_PER_S // 1000}kB a second, or {NONE}")
         return remember(context, param, value)
 
@@ -96,6 +100,12 @@ def paced[F: Callable[..., Any]](command: F) -> F:
         callback=check,
         help="Bandwidth limit per second for all transfers together, as in 1MB or 8Mbit: at least 10kB, or `none`.",
     )(command)
+
+
+def _is_count_for_listings(context: click.Context, param: click.Parameter) -> bool:
+    """`ls` has a --limit, too, with the same variable."""
+    is_variable = context.get_parameter_source(str(param.name)) is ParameterSource.ENVIRONMENT
+    return is_variable and os.environ[str(param.envvar)].isdigit()
 
 
 def limits_text(max_bytes: int, max_objects: int) -> str:

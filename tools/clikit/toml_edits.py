@@ -23,6 +23,10 @@ def assign(table: MutableMapping[str, Any], key: str, value: Any) -> None:
         for index, entry in enumerate(value):
             if entry not in old:
                 old.insert(index, entry)
+        try:
+            old = parse_toml(f"list = {old.as_string()}", key)["list"]
+        except BadDocument:  # tomlkit has put a comma into a comment
+            old = None
     if old != value:
         table[key] = value
 

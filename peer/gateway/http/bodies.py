@@ -45,6 +45,10 @@ MIN_UPLOAD_BYTES_S = 64 * 1024
 """A user with several uploads below this rate may lose one, if their buffers block other requests."""
 MIN_STEADY_BYTES_S = 4096
 """Any body below this rate may be aborted, if its buffer or its place blocks other requests."""
+MAX_PATIENCE = 3
+"""After so many times `pressed_body_s`, even a user's only slow upload may have to give way."""
+BURST_SHARE = 0.2
+"""For this share of `pressed_body_s`, a body delivers what had piled up, which says nothing about its rate."""
 PROBE_BYTES, PROBE_STEPS, PROBE_STEP_S = 64 * 1024, 20, 0.01
 """While places are short, a body counts as fast if so many bytes arrive within so many steps."""
 MAX_QUEUED_BYTES = 48 * 1024 * 1024
@@ -100,7 +104,10 @@ class Transfers:
             # The buffers that were just freed may have gone to more of a stalled crowd, which must be cleared quickly.
             wasting = [body for body in holders if body in wasting or body.never_began(limit_s / 5)]
         if not wasting and shortage.blocked_s > limit_s and time.monotonic() > self._cut_s + limit_s:
-            wasting = _one_of_many([body for body in holders if body.is_below(MIN_UPLOAD_BYTES_S, limit_s)])
+            slow = [body for body in holders if body.is_below(MIN_UPLOAD_BYTES_S, limit_s)]
+            wasting = _one_of_many(slow)
+            if not wasting and shortage.waited_s > MAX_PATIENCE * limit_s:
+                wasting = sorted(slow, key=lambda body: body.bytes_per_s)[: (len(slow) + 1) // 2]
         for body in wasting:
             self._cut_s = time.monotonic()
             self._cut(body, "the body came too slowly while other requests waited for its buffer")
@@ -193,7 +200,7 @@ class Body(Transfer):
         self.has_buffer = False  # whether it is filling a pool buffer, which only an abort can free
         self.collects_bytes = collects_bytes  # 0 once the upload has had a buffer
         self._place_user: Hashable = None  # in whose turn it has got its place; None without one
-        self._held_bytes = 0  # received since it got its buffer or its place
+        self._held_bytes = 0  # received since it got its buffer or its place, but for the first burst
         self._held_s = 0.0  # how long the peer has waited for the client since then
         self._owes_100 = request.headers.get("Expect", "").lower() == "100-continue"
         self._digests: list[Digest] = []
@@ -276,7 +283,8 @@ class Body(Transfer):
         """Count received bytes, and stop the stall timer."""
         if self.has_buffer or self._place_user is not None:
             self._held_s += max(0.0, self.waited_s())
-            self._held_bytes += count
+            if self._held_s >= self._burst_s:
+                self._held_bytes += count
         if self._place_user is not None:
             inflow_of(self._request).budget.bodies.note_progress()
         self._transfers.requests.body_bytes_in += count
@@ -284,8 +292,16 @@ class Body(Transfer):
 
     def is_below(self, bytes_s: int, limit_s: float) -> bool:
         """Whether it has kept the peer waiting for `limit_s` in total with its buffer or place, at a lower rate."""
-        held_s = self._held_s + max(0.0, self.waited_s())
-        return held_s > limit_s and self._held_bytes < held_s * bytes_s
+        return self._held_s + max(0.0, self.waited_s()) > limit_s and self.bytes_per_s < bytes_s
+
+    @property
+    def bytes_per_s(self) -> float:
+        measured_s = self._held_s + max(0.0, self.waited_s()) - self._burst_s
+        return self._held_bytes / measured_s if measured_s > 0 else math.inf
+
+    @property
+    def _burst_s(self) -> float:
+        return BURST_SHARE * self._transfers.limits.pressed_body_s
 
     def never_began(self, limit_s: float) -> bool:
         """Whether it has been silent for `limit_s`, and has delivered only what had piled up before it got its buffer."""

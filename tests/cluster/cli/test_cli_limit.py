@@ -115,3 +115,9 @@ def test_transfers_below_a_low_limit_take_turns_and_end_with_their_client(cluste
     for thread in threads:
         thread.join(DEADLINE_S)
     assert len(errors) == 3
+
+
+def test_a_limit_for_listings_in_the_variable_is_no_rate(atoll, bucket, monkeypatch):
+    for value, code in (("100", 0), ("1kB", 2)):
+        monkeypatch.setenv("ATOLL_LIMIT", value)
+        assert atoll("put", "-", f"{bucket}/a", stdin=b"x").code == code

@@ -416,3 +416,11 @@ def test_after_a_reinstallation_links_have_the_new_address(machine, monkeypatch)
         host = observe_host([machine.disk])
         assert host.url_for_users("https://192.0.2.7:7401/#x") == f"https://{shown}:7401/#x"
         assert host.has_lost_address("192.0.2.7") == bool(own) and not host.has_lost_address("")
+
+
+@pytest.mark.parametrize(
+    "entries", ['\n  "/a"\n  # "/old"\n', '"/a" # c\n', '\n  "/0" # one\n  , "/a" # two\n']
+)
+def test_a_list_is_edited_wherever_its_comments_and_commas_are(entries: str) -> None:
+    edited = options.edit_toml(f"[serve]\ndata = [{entries}]\n", {"data": ["/0", "/a", "/b"]})
+    assert tomllib.loads(edited) == {"serve": {"data": ["/0", "/a", "/b"]}}

@@ -131,3 +131,19 @@ def test_only_a_higher_format_makes_a_kit_newer() -> None:
     }.items():
         with pytest.raises(Invalid, match=problem):
             with_format(value)
+
+
+@pytest.mark.parametrize(
+    "text",
+    ['password = """\nabc=SEKRIT\\q\n"""', "pwd = SEKRIT", 'smtp = "bob:SEKRIT@mail.example:587', "a=SEKRIT"],
+)
+def test_a_syntax_error_shows_no_secret(atoll: Atoll, text: str) -> None:
+    (atoll.home / "file").write_text(text)
+    refused = atoll(
+        "ls",
+        "--credentials-file" if text.startswith("a=") else "--config",
+        "file",
+        "--endpoint",
+        "http://x.invalid",
+    )
+    assert refused.code == 2 and "file is not" in refused.err and "SEKRIT" not in refused.err

@@ -11,6 +11,7 @@ from peer.gateway.api.arguments import read_json
 from peer.gateway.api.context import Call
 from peer.gateway.api.data import buckets
 from peer.gateway.api.declare import JSON, Answer, Raw, route
+from peer.gateway.api.headers import DIGESTS
 from peer.gateway.api.operators.encryption import encrypt_bucket
 from peer.services.bucketsettings.setting import Setting
 from peer.services.bucketsettings.table import BLOCK, ENCRYPTION, LOCK, SETTINGS, VERSIONING
@@ -60,6 +61,7 @@ def _declare(setting: Setting[Any]) -> None:
     )(get)  # fmt: skip
     route(
         f"PUT {path}", "put_bucket", setting.put, id="encryptBucket" if setting is ENCRYPTION else f"set{name}",
+        headers=DIGESTS if codec else (),
         body=None if codec else setting.type, raw=Raw("The new setting.", {JSON: setting.type}) if codec else None,
         returns=buckets.Bucket if setting in RETURNS_BUCKET else setting.type,
         errors=[(409, setting.conflict)] if setting.conflict else [], in_tenant=True,

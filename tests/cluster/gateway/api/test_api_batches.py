@@ -83,6 +83,13 @@ def test_a_write_of_several_objects_honours_or_refuses_the_headers_of_its_reques
     assert send(cluster, bucket, "get", {"key": "k"})[0]["data"] == b"new"
 
 
+def test_the_hash_of_a_setting_is_checked(cluster, bucket):
+    path, body = f"/v1/buckets/{bucket}/notifications", b'{"rules": []}'
+    right = {"Content-MD5": b64encode(hashlib.md5(body).digest()).decode()}
+    assert cluster.call("PUT", path, body, right).status == 200
+    assert cluster.call("PUT", path, body, WRONG_MD5).code == "BadDigest"
+
+
 def test_readers_that_hold_all_places_for_answers_neither_delay_nor_change_another_answer(cluster, bucket):
     def ask(objects):
         body, sock = msgpack.packb({"objects": objects}), stack.enter_context(socket.socket())

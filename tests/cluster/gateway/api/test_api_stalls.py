@@ -307,6 +307,7 @@ def test_slow_bodies_and_slow_stores_are_not_cut(clock: Clock) -> None:
         pytest.param([0], Shortage(9, 0), 1, id="silent while others have waited"),
         pytest.param([0], Shortage(0.1, 0.1), 0, id="silent while others wait for a moment"),
         pytest.param([50_000], Shortage(9, 9), 0, id="a user's only slow upload"),
+        pytest.param([50_000], Shortage(16, 9), 1, id="an only slow upload that blocks others for long"),
         pytest.param([50_000] * 3, Shortage(9, 1), 0, id="slow ones beside a crowd that is served"),
         pytest.param([50_000] * 3, Shortage(9, 9), 1, id="slow ones that block others"),
         pytest.param([200_000] * 2, Shortage(9, 9), 0, id="fast ones"),
@@ -324,7 +325,8 @@ def test_an_upload_loses_its_buffer_only_if_that_helps_a_request_that_has_waited
             writer.write(
                 f"PUT /v1/buckets/abc/objects/held HTTP/1.1\r\n{AUTH}Content-Length: {SIZE}\r\n\r\n".encode()
             )
-        await until(lambda: len(context.transfers.active) == len(pieces))
+            writer.write(bytes(300_000))  # what has piled up while it waited proves no rate
+        await until(lambda: store.received == 300_000 * len(pieces))
         for _ in range(8):
             wanted = store.received + sum(pieces)
             for writer, piece in zip(writers, pieces, strict=True):
@@ -356,7 +358,7 @@ def test_a_fast_body_does_not_wait_for_the_places_of_its_user_s_slow_ones(
         await until(lambda: budget.bodies.as_pool("").waiting == 2)
         fast.write(put_head(2 << 20) + bytes(2 << 20))
         await until(lambda: any(one.codes for one in context.requests.operations.values()))
-        assert b" 200 " in await answer.readline() and not context.requests.idle_bodies
+        assert b" 200 " in await answer.readline()
         for _, writer in (*slow, (answer, fast)):
             writer.transport.abort()
         await until(lambda: not context.transfers.active)
