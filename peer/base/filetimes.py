@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 import stat
 from collections.abc import Mapping
+from functools import lru_cache
 
 MTIME = "mtime"
 MODE = "mode"
@@ -96,7 +97,11 @@ def mode_text(permissions: int, *, is_folder: bool = False) -> str:
 
 def permissions_of(metadata: Mapping[str, str], *, is_folder: bool = False) -> int | None:
     """The original's permissions, without setuid, setgid and the sticky bit; None if they are not known."""
-    text = metadata.get(MODE) or _attribute(metadata, MODE)
+    return _permissions_in(metadata.get(MODE) or _attribute(metadata, MODE), is_folder)
+
+
+@lru_cache(64)  # a tree has few different modes
+def _permissions_in(text: str, is_folder: bool) -> int | None:
     if _OCTAL_MODE.fullmatch(text):
         mode = int(text, 8)
     elif _DECIMAL_MODE.fullmatch(text):

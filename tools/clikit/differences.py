@@ -5,8 +5,8 @@ from __future__ import annotations
 import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, replace
 from itertools import chain, pairwise
+from typing import NamedTuple
 from unicodedata import normalize
 
 from atoll.client.model import ObjectInfo
@@ -15,8 +15,7 @@ from tools.clikit.localtree import LINK_SUFFIX, LocalFile, Unmappable
 from tools.clikit.tree_writer import is_marker
 
 
-@dataclass(frozen=True, slots=True)
-class Entry:
+class Entry(NamedTuple):
     """A file, folder, link or object, with the name that it has on both sides."""
 
     name: str
@@ -49,14 +48,14 @@ class Entry:
 
     @property
     def is_folder(self) -> bool:
-        return is_marker(self.name, self.size)
+        return not self.size and is_marker(self.name, self.size)
 
 
 def noting_empty(entries: Iterable[Entry]) -> Iterator[Entry]:
     for entry, following in pairwise(chain(entries, [None])):
         assert entry is not None
         is_empty = entry.is_folder and not (following and following.name.startswith(entry.name))
-        yield replace(entry, is_empty=True) if is_empty else entry
+        yield entry._replace(is_empty=True) if is_empty else entry
 
 
 class Accents:
@@ -94,7 +93,9 @@ class Protected:
         protected names that it has passed."""
         while self._names and self._names[0] and self._names[0] + b"0" <= place:  # `0` follows `/`
             self._names.popleft()
-        return any(not name or place == name or place.startswith(name + b"/") for name in self._names)
+        return bool(self._names) and any(
+            not name or place == name or place.startswith(name + b"/") for name in self._names
+        )
 
 
 def look_alikes(paths: Iterable[str]) -> dict[str, set[str]]:

@@ -18,8 +18,6 @@ import sys
 import threading
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
-from dataclasses import dataclass
-from functools import lru_cache
 from pathlib import Path
 from typing import BinaryIO, NamedTuple, Self
 
@@ -61,8 +59,7 @@ class Skipped(Unmappable):
     """A symbolic link that the user has asked to leave out. It is no failure."""
 
 
-@dataclass(frozen=True, slots=True)
-class LocalFile:
+class LocalFile(NamedTuple):
     """A file, folder or kept link. `relative` is its path below the top, with `/`, and becomes the end of its key: that
     of a folder ends in `/` or is "", and that of a link in LINK_SUFFIX. `modified_ns` is in ns since 1970."""
 
@@ -196,7 +193,7 @@ def parts_of(relative: str) -> list[str]:
         if "\0" in part:
             raise Unmappable("it contains a NUL character")
         try:
-            if len(os.fsencode(part)) > NAME_MAX:
+            if len(part if part.isascii() else os.fsencode(part)) > NAME_MAX:
                 raise Unmappable(f"a name in it is longer than {NAME_MAX} bytes")
         except UnicodeEncodeError:
             raise Unmappable("this locale cannot encode it, but a UTF-8 locale can") from None
@@ -295,7 +292,8 @@ class LocalTree:
         empty file, whose path is then passed to that function."""
         self._exact = exact
         self._on_shadowed = on_shadowed
-        self._clean_once = lru_cache(MAX_CLEANED)(self._clean)
+        self._clean: set[str] = set()
+        """The paths of folders that have no abandoned temporary files."""
         self.spellings = Spellings()
         self._path = root
         self._lock = threading.Lock()
@@ -330,7 +328,8 @@ class LocalTree:
         Unmappable if something else is in the way."""
         folder = self._open_for_file(parts[:-1])
         try:
-            self._clean_once(folder.path)
+            if folder.path not in self._clean:
+                self._remove_abandoned(folder)
             return PartFile(folder, parts[-1], self.spellings if self._exact else None, permissions)
         except OSError as problem:
             folder.close()
@@ -340,13 +339,16 @@ class LocalTree:
             folder.close()
             raise
 
-    def _clean(self, path: str) -> None:
-        # Also the top is opened anew, because copies of a descriptor share their position in a listing.
-        parts = list(Path(path).relative_to(self._path).parts) or [os.curdir]
-        with suppress(OSError, Unmappable), closing(self.open_folder(parts, make=False)) as folder:
-            remove_abandoned(
-                folder.path if folder.fd is None else folder.fd, None if self._exact else MAX_SEARCHED
-            )
+    def _remove_abandoned(self, folder: Folder) -> None:
+        self._note_clean(folder.path)
+        # It is opened anew, because copies of a descriptor share their position in a listing.
+        with suppress(OSError), closing(folder.enter(os.curdir)) as own:
+            remove_abandoned(own.path if own.fd is None else own.fd, None if self._exact else MAX_SEARCHED)
+
+    def _note_clean(self, path: str) -> None:
+        if len(self._clean) >= MAX_CLEANED:
+            self._clean.clear()
+        self._clean.add(path)
 
     def make_link(self, parts: list[str], target: bytes) -> None:
         """Create or replace a symbolic link. Raises Unmappable if anything else has its name."""
@@ -496,6 +498,7 @@ class LocalTree:
                 os.unlink(folder.at(name), dir_fd=folder.fd)
                 self._on_shadowed(Path(folder.path, name).relative_to(self._path).as_posix())
             os.mkdir(folder.at(name), dir_fd=folder.fd)
+            self._note_clean(os.path.join(folder.path, name))
         return folder.enter(name)
 
 

@@ -124,12 +124,8 @@ def check_bucket(bucket: str) -> str:
     return bucket
 
 
-def quote_key(key: str) -> str:
-    """Percent-encode `key` for a path, so that one decoding returns exactly the key.
-
-    In a key with empty, "." or ".." parts, slashes and dots are encoded as well, because proxies would normalise such a
-    path. Raises Invalid for a key that is empty, longer than 1,024 bytes or not UTF-8.
-    """
+def check_key(key: str) -> None:
+    """Raise Invalid for a key that is empty, longer than 1,024 bytes or not UTF-8."""
     try:
         size = len(text("a key", key).encode())
     except UnicodeEncodeError:
@@ -138,6 +134,15 @@ def quote_key(key: str) -> str:
         raise Invalid("a key has at least one character", code="InvalidKey")
     if size > MAX_KEY_BYTES:
         raise Invalid(f"the key has {size} bytes of UTF-8; at most 1,024 are allowed", code="KeyTooLongError")
+
+
+def quote_key(key: str) -> str:
+    """Percent-encode `key` for a path, so that one decoding returns exactly the key.
+
+    In a key with empty, "." or ".." parts, slashes and dots are encoded as well, because proxies would normalise such a
+    path. Raises as `check_key` does.
+    """
+    check_key(key)
     if not {"", ".", ".."}.isdisjoint(key.split("/")):
         return quote(key, safe="").replace(".", "%2E")
     return quote(key, safe="/")

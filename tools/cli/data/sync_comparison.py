@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from itertools import chain
 from typing import Any, NamedTuple
 
@@ -26,8 +26,7 @@ class SyncOptions:
         return bool(self.exclude and path) and is_excluded(self.exclude, path)
 
 
-@dataclass(frozen=True, slots=True)
-class Step:
+class Step(NamedTuple):
     """A name that differs between the two sides. `new` is None if the source lacks it, `old` if the target does."""
 
     new: Entry | None
@@ -115,7 +114,7 @@ class Comparison:
 
     def _judge(self, step: Step) -> Step | None:
         new, old = step.new, step.old
-        if new or not self._options.delete:
+        if (new or not self._options.delete) and not step.entry.name.isascii():
             self._note_look_alike(step)
         if shadowed := self._shadowed(step):
             self._report.shadowed(shadowed)
@@ -201,8 +200,8 @@ def _of_one_kind(step: Step) -> Step:
     if new is None or old is None or new.is_folder == old.is_folder:
         return step
     if new.is_folder and not isinstance(new.origin, ObjectInfo):
-        return replace(step, new=None)
-    return replace(step, old=None) if old.is_folder and not isinstance(old.origin, ObjectInfo) else step
+        return step._replace(new=None)
+    return step._replace(old=None) if old.is_folder and not isinstance(old.origin, ObjectInfo) else step
 
 
 def _needs_key(entry: Entry) -> bool:

@@ -38,7 +38,8 @@ def objects_below(client: Client, place: Below, links: str) -> Iterator[Entry]:
         name = name_in(place.prefix, info.key)
         if info.size and not name:
             continue
-        yield from (Entry(folder, 0, 0, None) for folder in _new_folders(name, last))
+        for folder in _new_folders(name, last):
+            yield Entry(folder, 0, 0, None)
         last = name
         time_ns = modified_ns(info.metadata, round(info.modified.timestamp() * 10**6) * 1000)
         is_folder = is_marker(name, info.size)

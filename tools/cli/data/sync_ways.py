@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, Self, TypeVar
 
 from atoll.client.model import ObjectInfo
-from atoll.client.protocol.wire import quote_key
+from atoll.client.protocol.wire import check_key
 from atoll.client.sync import Client
 from atoll.client.transfers.batches import Batches, SmallObject, SmallPut
 from atoll.errors import Invalid
@@ -115,6 +115,8 @@ class Direction[From: (Path, Below), To: (Path, Below)](ABC):
 
     def same_time(self, new: Entry, old: Entry) -> bool:
         """Whether the times are equal at the precision of the stored one, or of the local disk."""
+        if new.modified_ns == old.modified_ns:
+            return True
         times = new.modified_ns, old.modified_ns
         # An object without `mtime` has the time of its upload, in microseconds. `get` cuts that to whole seconds.
         unstated_ns = 1000 if all(time % 10**9 for time in times) else 10**9
@@ -233,7 +235,7 @@ class Up(_IntoBucket[Path]):
                 if entry.name and key_in(self.destination.prefix, entry.name) == TOP_MARKER:
                     continue  # another program has downloaded that marker as a folder
                 try:
-                    quote_key(key_in(self.destination.prefix, entry.name))
+                    check_key(key_in(self.destination.prefix, entry.name))
                 except Invalid as why:
                     if not entry.is_folder:  # its files are reported
                         yield Unmappable(f"{self.origin / entry.name}: {why}", entry.name)
