@@ -212,6 +212,8 @@ def test_a_refused_marker_is_a_warning(atoll, cluster, upload):
     cluster.refused.add("p/empty/")
     ran = atoll(*upload, "./src", "s3://box/p")
     assert ran.code == 0 and "warning: the empty or private folder src/empty" in ran.err
+    cluster.refused |= {"q/a", "q/empty/"}
+    assert atoll(*upload, "./src", "s3://box/q").code == 4
 
 
 # --- links

@@ -206,6 +206,8 @@ def put(
                 name = str(outcome.job.path or "-")
                 if outcome.result is not None:
                     records.add(outcome.result.to_json(), outcome.result.key)
+                elif outcome.error is None:  # a marker that was not stored
+                    continue
                 if not tally.count(name, outcome.error) or _has_no_bucket(outcome.error):
                     break
     records.end()
@@ -422,10 +424,13 @@ def _metadata(upload: Upload, given: dict[str, str]) -> dict[str, str]:
 
 
 def _with_file(given: dict[str, str], modified_ns: int, permissions: int | None, md5: str) -> dict[str, str]:
-    metadata = with_entry(given, MTIME, mtime_text(modified_ns))
-    if permissions is not None:
-        metadata = with_entry(metadata, MODE, mode_text(permissions))
-    return with_entry(metadata, MD5, md5)
+    mode = {} if permissions is None else {MODE: mode_text(permissions)}
+    own = {MTIME: mtime_text(modified_ns), **mode, MD5: md5}
+    if not given:  # as for nearly all files, and then there is room
+        return own
+    for name, value in own.items():
+        given = with_entry(given, name, value)
+    return given
 
 
 def md5_of(path: Path) -> str:

@@ -281,6 +281,8 @@ class _Sync:
                 step = outcome.job
                 if isinstance(outcome.error, Unmappable):
                     blocked.append((step, str(outcome.error)))
+                elif step.entry.is_folder and not (outcome.error or outcome.result):
+                    continue  # a refused marker is no success, either
                 elif not self._tally.count(step.name, outcome.error):
                     break
                 elif outcome.result:
