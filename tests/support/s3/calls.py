@@ -18,6 +18,7 @@ from multidict import CIMultiDict, CIMultiDictProxy
 
 from peer.gateway.http.accounting import OTHER, Requests
 from peer.gateway.http.context import Call
+from peer.gateway.http.limits import HttpLimits
 
 ACCESS_KEY = "AKIDEXAMPLE"
 SECRET_KEY = "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY"
@@ -112,7 +113,7 @@ def call_of(
         transport=None,
         version=HttpVersion11,
     )
-    transfers = SimpleNamespace(active={}, requests=Requests("s3", {OTHER: ""}))
+    transfers = SimpleNamespace(active={}, limits=HttpLimits(), requests=Requests("s3", {OTHER: ""}))
     context: Any = SimpleNamespace(transfers=transfers)
     return Call(request, context, "request-1", method, {})
 

@@ -203,7 +203,9 @@ def test_no_option_hides_another(world: OptionWorld, name: str) -> None:
     for mode, first in itertools.product(_lines(name), own):
         line = f"{name} {mode}".strip()
         if not mode.startswith("!") and world.see(longer := f"{line} {_words(name, first)}").code != USAGE:
-            others = [one for one in own if one is not first]
+            others = [
+                one for one in own if one is not first and _flag(one) not in _words(name, first).split()
+            ]
             ignored = set(_ignored(world, name, longer, others)) - set(_ignored(world, name, line, others))
             hidden |= {f"{longer} {flag}" for flag in ignored}
     assert not hidden
