@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import gzip
 import hashlib
 import random
@@ -73,7 +74,11 @@ def desk(signed_in: tuple[Page, Any]) -> Desk:
 
 def test_the_details_show_what_an_s3_client_stored_and_copy_it(desk: Desk, cluster: ClusterWorld) -> None:
     page, name = desk.page, "deed #1 ü.bin"
-    metadata = {"by": "<b>Ann</b>", "mtime": "1560000000.5", "md5chksum": "A" * 22 + "=="}
+    metadata = {
+        "by": "<b>Ann</b>",
+        "mtime": "1560000000.5",
+        "md5chksum": base64.b64encode(hashlib.md5(b"deed").digest()).decode(),
+    }
     desk.put(
         name, b"deed", ChecksumAlgorithm="SHA256", Metadata=metadata, Tagging="house=Troms%C3%B8",
         ObjectLockMode="GOVERNANCE", ObjectLockRetainUntilDate=datetime(2099, 6, 15, tzinfo=UTC),
@@ -87,7 +92,6 @@ def test_the_details_show_what_an_s3_client_stored_and_copy_it(desk: Desk, clust
     assert all(words in text for words in ("Tromsø", "<b>Ann</b>", "June 2099", "governance", "Legal hold"))
     assert "2019" in text and "mtime" not in text and "md5chksum" not in text
     wanted = {
-        "MD5, as the uploader stated it": "0" * 32,
         "SHA-256": hashlib.sha256(b"deed").hexdigest(),
         "ETag and MD5": hashlib.md5(b"deed", usedforsecurity=False).hexdigest(),
         "S3": f"s3://{BUCKET}/{desk.folder}/{name}",
@@ -99,6 +103,16 @@ def test_the_details_show_what_an_s3_client_stored_and_copy_it(desk: Desk, clust
         button.locator(".icon-check").wait_for()
         assert page.evaluate("navigator.clipboard.readText()") == value
     assert not violations(page)
+
+    # A stated MD5 is shown only if it is not the ETag. The section stays unfolded for the next file.
+    upload = {"Bucket": BUCKET, "Key": f"{desk.folder}/stated"}
+    upload["UploadId"] = desk.s3.create_multipart_upload(**upload, Metadata={"md5chksum": "A" * 22 + "=="})[
+        "UploadId"
+    ]
+    part = {"PartNumber": 1, "ETag": desk.s3.upload_part(**upload, PartNumber=1, Body=b"deed")["ETag"]}
+    desk.s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": [part]})
+    desk.select("stated")
+    assert "0" * 32 in until(desk.page, "MD5, as the uploader stated it", "aside")
 
 
 def test_a_photo_tells_when_it_was_taken_and_its_pixels(desk: Desk) -> None:
