@@ -14,6 +14,7 @@ import os
 import select
 import socket
 import ssl
+import sys
 import threading
 import time
 from collections import deque
@@ -44,6 +45,8 @@ PIECE_BYTES = 64 * 1024
 MAX_UNSENT_BYTES = 256 * 1024
 """The most that the kernel queues beyond what is in flight. While it sends its queue, the peer seems silent."""
 
+_NOTSENT_LOWAT: int | None = getattr(socket, "TCP_NOTSENT_LOWAT", 25 if sys.platform == "linux" else None)
+"""Some builds of Python lack the name, and Windows lacks the option."""
 _BROKEN = (OSError, http.client.HTTPException)
 
 
@@ -283,8 +286,9 @@ class Connections:
         try:
             connection.timeout = timeout_s
             connection.connect()
-            with suppress(AttributeError, OSError):  # Windows lacks the option
-                connection.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, MAX_UNSENT_BYTES)
+            if _NOTSENT_LOWAT is not None:
+                with suppress(OSError):
+                    connection.sock.setsockopt(socket.IPPROTO_TCP, _NOTSENT_LOWAT, MAX_UNSENT_BYTES)
         except _BROKEN as problem:
             raise AttemptError(Fate.NOT_SENT, refusal(problem, url, self._tls) or problem) from problem
 

@@ -14,15 +14,19 @@ from __future__ import annotations
 import re
 import struct
 import unicodedata
+import warnings
 import zlib
 from collections.abc import Iterable, Sequence
 from datetime import datetime, tzinfo
 from functools import cache
 from typing import Final, NamedTuple
-from zoneinfo import ZoneInfo, available_timezones
 
 from atoll.base.display import escape_unprintable
 from peer.gateway.console.bidi import TURNS
+
+# conda-forge's build warns of its own search path for zones.
+with warnings.catch_warnings(action="ignore", category=RuntimeWarning):
+    from zoneinfo import ZoneInfo, available_timezones
 
 
 class Member(NamedTuple):
