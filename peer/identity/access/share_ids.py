@@ -78,7 +78,7 @@ class ShareIds:
         self._objects = objects
         self._replica = replica
 
-    async def checked(self, link: Link) -> Link:
+    async def checked(self, link: Link, links: Links) -> Link:
         """Return the link as GUEST-8 wants it: unchanged, ended, revived, or with an id. No move may be announced."""
         if not id_key_of(link):
             return link
@@ -93,14 +93,14 @@ class ShareIds:
             if not await self._can_check(link, cached=True):
                 return link
             if head is not None and head.share_id == link.share_id and _is_unchecked_file_link(link):
-                link = await self._confirmed_file(link, head)
+                link = await self._confirmed_file(link, head, links)
             if head is None or head.share_id != link.share_id:
                 if link.is_prefix and not link.lost_files and await self._has_outlived_marker(link):
                     # Only the sweep stores a missing marker, because the files may be about to be deleted, too.
                     is_missing = head is None or head.is_marker
                     return link if is_missing else await self.identified(link, link.share_id)
                 return self._ended(link, head)
-            if link.moving is None or not await self._is_back(link, link.moving, head):
+            if link.moving is None or not await self._is_back(link, link.moving, head, links):
                 return link
             return link.revived()
 
@@ -154,7 +154,7 @@ class ShareIds:
 
     async def settle(self, link: Link, links: Links) -> Link:
         """Store what `checked` returns."""
-        checked = await self.checked(link)
+        checked = await self.checked(link, links)
         return link if checked == link else await links.relocate(link, checked)
 
     async def confirm_folder(self, link: Link, links: Links) -> None:
@@ -181,16 +181,22 @@ class ShareIds:
 
         return Rule(table=accounts.tables.links, over=is_due, update=check)
 
-    async def _confirmed_file(self, link: Link, head: Head) -> Link:
+    async def _confirmed_file(self, link: Link, head: Head, links: Links) -> Link:
         """0.36 gave a folder's id to files in it, so an earlier file of this name may have had the same id. If that cannot
         be ruled out, the link gets an id that no file has, and so ends for good."""
-        is_doubtful = await self._has_id_of_folder(link) and not await self._is_as_old_as(link, head)
+        is_doubtful = not await self._is_as_old_as(link, head) and await self._has_id_of_folder(link, links)
         share_id = self._objects.new_share_id() if is_doubtful else link.share_id
         return updated(link, {SHARE_ID: share_id, CONFIRMED: head.occupied_since_us})
 
-    async def _has_id_of_folder(self, link: Link) -> bool:
+    async def _has_id_of_folder(self, link: Link, links: Links) -> bool:
+        """A mirror may have deleted the folder's marker. Then only the folder's links, also ended ones, have its id."""
         markers = [await self.head_at(link.bucket, folder) for folder in folders_above(link.key)]
-        return any(marker and marker.share_id == link.share_id for marker in markers)
+        if not markers:
+            return False
+        if any(marker and marker.share_id == link.share_id for marker in markers):
+            return True
+        others = await links.into(await self._objects.buckets.find(link.bucket, cached=True))
+        return any(other.is_prefix and other.share_id == link.share_id for other in others)
 
     async def _is_as_old_as(self, link: Link, head: Head) -> bool:
         """Whether the file's versions show that it has not been deleted since the link was made."""
@@ -240,7 +246,7 @@ class ShareIds:
         files = await self.files(link.bucket, id_key_of(link), SAMPLE_SIZE)
         return any(_belongs_to_shared_folder(link, head) for head in files)
 
-    async def _is_back(self, link: Link, ending: Moving, head: Head) -> bool:
+    async def _is_back(self, link: Link, ending: Moving, head: Head, links: Links) -> bool:
         """Whether an object with the id of an ended link is its restored file or folder."""
         if link.is_prefix:
             has_files = not head.is_implied or await self.has_files(link)
@@ -249,7 +255,7 @@ class ShareIds:
         if (counter_of(continued) if continued else head.modified_us) <= ending.since_us:
             return True
         # 0.36 also gave a folder's id to files in it, regardless of what had their names before.
-        return not await self._has_id_of_folder(link)
+        return not await self._has_id_of_folder(link, links)
 
     async def _was_reused(self, link: Link, ending: Moving, marker: Head) -> bool:
         """Whether a restored folder also holds files that were stored under its name while it was deleted."""

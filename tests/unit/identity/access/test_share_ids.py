@@ -157,6 +157,29 @@ def test_a_link_of_0_36_opens_only_a_file_that_is_surely_its_own(
         assert box.opens(link) == box.opens(folder, "e/a") == b"saved"
 
 
+@pytest.mark.parametrize("is_end_recorded", [False, True])
+def test_a_link_of_0_36_stays_ended_although_its_folder_has_lost_its_marker(box, is_end_recorded):
+    def store(content: bytes) -> None:
+        box.put("d/a", content)
+        box.run(box.objects.set_share_id("box", b"d/a", None, folder_id))
+
+    box.put("d/a")
+    box.share("d/")
+    folder_id = box.run(box.objects.find("box", b"d/")).head.share_id
+    store(b"own")
+    link = box.share("d/a")
+    if not is_end_recorded:
+        (row,) = [one for one in box.run(box.accounts.links.of(box.ann.id)) if not one.is_prefix]
+        box.run(box.accounts.links.relocate(row, updated(row, {CONFIRMED: 0})))
+    box.delete("d/a")
+    assert not is_end_recorded or box.opens(link) == ENDED
+    store(b"secret")
+    box.delete("d/")
+    assert box.opens(link) == ENDED
+    box.wait(62)
+    assert box.opens(link) == ENDED
+
+
 @pytest.mark.parametrize("is_used", [False, True])
 def test_an_emptied_folder_stays_shared_for_a_quarter_of_an_hour(box, is_used):
     box.put("d/sub/a")
@@ -513,8 +536,8 @@ def test_a_guest_gets_no_file_that_takes_the_name_after_the_check(box, name, mon
     box.put("d/a")
     link, checked, calls = box.share(name), ShareIds.checked, []
 
-    async def check_then_replace(self, link):
-        result = await checked(self, link)
+    async def check_then_replace(self, link, links):
+        result = await checked(self, link, links)
         if not calls:
             calls.append(asyncio.create_task(replace(), context=context))
             await calls[0]
