@@ -19,6 +19,8 @@ import ssl
 from collections.abc import Callable
 from typing import Any
 
+from peer.base.system import release_pages
+
 
 class ShortReads(asyncio.BufferedProtocol):
     """Stands between a socket's transport and its protocol. `buffer` returns the memory for the next read."""
@@ -68,6 +70,8 @@ class ShortReads(asyncio.BufferedProtocol):
             raise
         self._resume_handshake()
         self._in_handshake = None
+        # The buffer of TLS has 256 KiB, of which short reads use little. The rest may be heap that was resident before.
+        release_pages(memoryview(self._inner.get_buffer(len(self._lent))))
         protocol = factory()
         self._expect_more = getattr(protocol, "expect_more", self._expect_more)
         secure.set_read_buffer_limits(high=1, low=0)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ctypes
 import errno
+import mmap
 import os
 import signal
 import socket
@@ -61,6 +62,15 @@ def read_cached(fd: int, into: memoryview, offset: int) -> int:
         return 0
     vector = _IoVector(ctypes.addressof(ctypes.c_char.from_buffer(into)), len(into))
     return max(0, int(_preadv2(fd, vector, 1, offset, _RWF_NOWAIT)))
+
+
+def release_pages(view: memoryview) -> None:
+    """Return the whole pages of `view` to the system. They lose their contents, and take no memory until written."""
+    address = ctypes.addressof(ctypes.c_char.from_buffer(view))
+    skipped = -address % mmap.PAGESIZE
+    size = (len(view) - skipped) // mmap.PAGESIZE * mmap.PAGESIZE
+    if size > 0:
+        _libc.madvise(ctypes.c_void_p(address + skipped), ctypes.c_size_t(size), mmap.MADV_DONTNEED)
 
 
 def file_in_memory() -> IO[bytes]:

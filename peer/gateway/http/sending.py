@@ -23,11 +23,12 @@ from aiohttp import web
 
 from atoll.errors import AtollError, Invalid
 from peer.base.buffers import Lease
+from peer.base.client_budget import CROWD_CONNECTIONS
 from peer.gateway.http.bodies import Transfer
 from peer.gateway.http.conditions import read_status
 from peer.gateway.http.context import Call, Context
 from peer.gateway.http.headers import header_of
-from peer.gateway.http.protocol import outflow_of
+from peer.gateway.http.protocol import inflow_of, outflow_of
 from peer.gateway.http.ranges import parse_range
 from peer.objects.heads import Found
 
@@ -35,7 +36,7 @@ SMALL_BYTES = 256 * 1024
 HOLD_S, STALL_S = 0.05, 2.0
 MIN_ROUND_BYTES, FULL_ROUND_BYTES = 64 * 1024, 512 * 1024
 COPIES_BYTES = 16 * 1024 * 1024
-MIN_TLS_BYTES, MAX_TLS_BYTES, ALL_TLS_BYTES = 8 * 1024, 256 * 1024, 2 * 1024 * 1024
+MIN_TLS_BYTES, MAX_TLS_BYTES, ALL_TLS_BYTES = 4 * 1024, 256 * 1024, 2 * 1024 * 1024
 """The size of a TLS write is a share of ALL_TLS_BYTES, because a connection retains the memory of its largest write."""
 HEADERS_304 = ("ETag", "Last-Modified", "Cache-Control", "Expires")
 """The headers that let a client update its cached copy (RFC 9110, section 15.4.5)."""
@@ -125,6 +126,8 @@ def next_round_bytes(asked_bytes: int, sent_bytes: int) -> int:
 
 def copy_bytes(sent_bytes: int, copied_bytes: int, transfers: int) -> int:
     """How much a download may copy out of its buffer, within the port's limit on such copies (SEND-3)."""
+    if transfers > CROWD_CONNECTIONS:  # each share would be too small to save a round
+        return 0
     return max(0, min(FULL_ROUND_BYTES - sent_bytes, COPIES_BYTES // transfers, COPIES_BYTES - copied_bytes))
 
 
@@ -213,7 +216,7 @@ class Sender(Transfer):
                     taken = await self._send_from_buffer(piece.data)
                     sent += taken
                     if taken < piece.length:
-                        allowed = copy_bytes(sent, transfers.copied_bytes, len(transfers.active))
+                        allowed = copy_bytes(sent, transfers.copied_bytes, self._sharers)
                         copy = bytes(piece.data[taken : taken + allowed])
                         transfers.copied_bytes += len(copy)
                         break
@@ -246,8 +249,16 @@ class Sender(Transfer):
         while not self.outflow.has_room:
             await self.outflow.wait(STALL_S)
 
+    @property
+    def _sharers(self) -> int:
+        """Among how many it shares the port's memory. Until its client is proven, it may be the first of a crowd."""
+        transfers = len(self._transfers.active)
+        if self.outflow.is_proven:
+            return transfers
+        return max(transfers, inflow_of(self._request).budget.connections)
+
     def _offer(self, view: memoryview) -> int:
-        share_bytes = ALL_TLS_BYTES // len(self._transfers.active)
+        share_bytes = ALL_TLS_BYTES // self._sharers
         taken = self.outflow.offer(view, max(MIN_TLS_BYTES, min(MAX_TLS_BYTES, share_bytes)))
         self._sent_bytes += taken
         self.count_sent(taken)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import mmap
 import os
 import re
 import signal
@@ -97,3 +98,13 @@ def test_a_peer_asks_for_its_files_in_the_way_that_raises() -> None:
         paths
         and [path for path in paths if re.search(r"\.(exists|is_dir|is_file)\(\)", path.read_text())] == []
     )
+
+
+def test_released_pages_are_whole_ones_within_the_view() -> None:
+    page = mmap.PAGESIZE
+    with mmap.mmap(-1, 4 * page, flags=mmap.MAP_PRIVATE) as memory:
+        memory.write(b"x" * 4 * page)
+        with memoryview(memory) as view:
+            system.release_pages(view[1 : page + 1])
+            system.release_pages(view[page + 1 : 4 * page - 1])
+        assert memory[:] == b"x" * 2 * page + bytes(page) + b"x" * page

@@ -72,9 +72,9 @@ def batch_of_gets(number: int) -> bytes:
 
 
 SLOW_BATCHES = Load(
-    "api", 1000, "POST /v1/buckets/crowd/get", status=200, body=batch_of_gets, read_bytes_s=20_000
+    "api", 2000, "POST /v1/buckets/crowd/get", status=200, body=batch_of_gets, read_bytes_s=20_000
 )
-SLOW_DOWNLOADS = Load("api", 1000, "GET /v1/buckets/crowd/objects/large", status=200, read_bytes_s=20_000)
+SLOW_DOWNLOADS = Load("api", 2000, "GET /v1/buckets/crowd/objects/large", status=200, read_bytes_s=20_000)
 LOADS = {
     "slow JSON": Load("api", 100, "POST /v1/buckets/crowd/delete", 7_900_000, pause_s=0.05),
     "stalled XML, S3": Load("s3", 400, "POST /crowd?delete", 1_900_000),
@@ -88,9 +88,9 @@ LOADS = {
     "batches of puts": Load("api", 400, "POST /v1/buckets/crowd/put", status=200, body=batch_of_puts),
     "batches of gets": Load("api", 1000, "POST /v1/buckets/crowd/get", status=200, body=batch_of_gets),
     "batches of gets, read slowly": SLOW_BATCHES,
-    "batches of gets, read slowly, plain": SLOW_BATCHES._replace(clients=2000, tls=""),
+    "batches of gets, read slowly, plain": SLOW_BATCHES._replace(tls=""),
     "downloads, read slowly": SLOW_DOWNLOADS,
-    "downloads, read slowly, plain": SLOW_DOWNLOADS._replace(clients=2000, tls=""),
+    "downloads, read slowly, plain": SLOW_DOWNLOADS._replace(tls=""),
     "batches of puts, sent slowly": Load(
         "api", 100, "POST /v1/buckets/crowd/put", status=200, body=batch_of_puts, pause_s=0.4
     ),

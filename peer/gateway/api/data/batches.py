@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from time import perf_counter
+from types import MappingProxyType
 from typing import Annotated, Final
 
 import msgspec
@@ -27,7 +28,6 @@ from peer.gateway.api.errors import KeyProblem, error_fields, member_names
 from peer.gateway.api.headers import DIGESTS, METADATA_PREFIX, STORED
 from peer.gateway.http.accesslog import ACCESS_LOG
 from peer.gateway.http.accounting import GONE
-from peer.gateway.http.context import Subject
 from peer.gateway.http.protocol import expect_writes, inflow_of, may_have_left
 from peer.gateway.http.sending import MIN_TLS_BYTES, Sender
 from peer.identity.access.actions import Action
@@ -116,8 +116,8 @@ async def put_objects(call: Call, bucket: str) -> web.StreamResponse:
         head = await permit.objects.write(bucket, key, BytesBody(data), permitted)
         return BatchResult(head.etag, UNSET if head.is_null else head.version)
 
-    subjects: list[Subject] = [(bucket, entry.key.encode(), None) for entry in entries]
-    results = await _Batch(call, Action.PutObject, "put_object", subjects, put).run(range(len(entries)))
+    keys = [entry.key.encode() for entry in entries]
+    results = await _Batch(call, Action.PutObject, "put_object", bucket, keys, put).run()
     return web.Response(body=msgspec.msgpack.encode(BatchResults(results)), headers=_TYPE)
 
 
@@ -132,13 +132,13 @@ async def get_objects(call: Call, bucket: str) -> web.StreamResponse:
     EntityTooLarge. The status is 200 even if some objects have an error. It is 503 if no majority answers for any of
     them. A malformed entry, or one outside the grants of the access key, fails the whole request.
     """
-    entries = (await _read(call, bucket, BatchGets)).objects
+    keys, versions = _names_in(await _read(call, bucket, BatchGets))
     room_bytes = MAX_BYTES
 
     async def get(at: int, key: bytes) -> BatchResult:
         nonlocal room_bytes
-        permit = await call.need(Action.GetObject, bucket, key, entries[at].version)
-        found = await permit.objects.find(bucket, key, version=entries[at].version)
+        permit = await call.need(Action.GetObject, bucket, key, versions.get(at))
+        found = await permit.objects.find(bucket, key, version=versions.get(at))
         size = found.head.size
         if size > min(room_bytes, MAX_OBJECT_BYTES):
             raise Invalid(
@@ -150,14 +150,13 @@ async def get_objects(call: Call, bucket: str) -> web.StreamResponse:
                 data = b"".join([bytes(piece.data) async for piece in pieces])
         return BatchResult(headers=await headers_for(permit, found.head), data=data)
 
-    subjects = [(bucket, entry.key.encode(), entry.version) for entry in entries]
-    batch = _Batch(call, Action.GetObject, "get_object", subjects, get)
+    batch = _Batch(call, Action.GetObject, "get_object", bucket, keys, get, versions)
     places = inflow_of(call.request).budget.answers
     if not places.has_room(MAX_BYTES):  # slow readers may hold them for minutes
-        return await _send_one_by_one(call, batch, len(entries))
+        return await _send_one_by_one(call, batch, len(keys))
     end_turn = await places.take(call.principal.caller, MAX_BYTES)
     try:
-        answer = msgspec.msgpack.encode(BatchResults(await batch.run(range(len(entries)))))
+        answer = msgspec.msgpack.encode(BatchResults(await batch.run()))
         with Sender(call, 200, _TYPE) as sender:
             sender.response.content_length = len(answer)
             await sender.begin()
@@ -167,10 +166,17 @@ async def get_objects(call: Call, bucket: str) -> web.StreamResponse:
         end_turn()
 
 
+def _names_in(request: BatchGets) -> tuple[list[bytes], dict[int, str]]:
+    """The keys, and the versions by index. A slow reader's request stays in memory for long, so nothing else is kept."""
+    versions = {at: entry.version for at, entry in enumerate(request.objects) if entry.version is not None}
+    return [entry.key.encode() for entry in request.objects], versions
+
+
 async def _send_one_by_one(call: Call, batch: _Batch, count: int) -> web.StreamResponse:
     """Send the same answer with the memory of a single get: objects are read only as the client takes them."""
     opening = msgspec.msgpack.encode({"results": [None] * count})[:-count]  # each None is one byte
-    piece = opening + msgspec.msgpack.encode((await batch.run(range(1)))[0])
+    await batch.find_bucket()
+    piece = opening + msgspec.msgpack.encode(await batch.run_alone(0))
     unconfirmed_bytes, failure = 0, None
     expect_writes(call.request, MIN_TLS_BYTES)
     with Sender(call, 200, _TYPE) as sender:
@@ -205,34 +211,33 @@ async def _read[T](call: Call, bucket: str, kind: type[T]) -> T:
 
 
 class _Batch:
-    """Runs `work` with the index and the key of each subject (MANY-1). `operation` is that of the single request."""
+    """Runs `work` with the index of each key, and the key (MANY-1). `operation` is that of the single request."""
 
     def __init__(
-        self, call: Call, action: Action, operation: str, subjects: Sequence[Subject],
-        work: Callable[[int, bytes], Awaitable[BatchResult]],
+        self, call: Call, action: Action, operation: str, bucket: str, keys: Sequence[bytes],
+        work: Callable[[int, bytes], Awaitable[BatchResult]], versions: Mapping[int, str] = MappingProxyType({}),
     ) -> None:  # fmt: skip
         """Raises if a key is malformed, or outside the grants of the access key."""
-        self._call, self._operation, self._subjects, self._work = call, operation, subjects, work
-        self._bucket = subjects[0][0]
-        self._keys = [check_key(key) for _, key, _ in subjects]
+        self._call, self._operation, self._work = call, operation, work
+        self._bucket, self._keys, self._versions = bucket, keys, versions
+        for key in keys:
+            check_key(key)
         for key in self._keys:
             call.context.gate.check(call.principal, action, self._bucket, key)
 
-    async def run(self, indexes: range) -> list[BatchResult]:
-        """Raises Unavailable if that is the error of all these objects, so that the client tries another peer."""
-        call, context = self._call, self._call.context
-        outcomes = await context.batches.run(
-            [self._keys[at] for at in indexes],
-            lambda at: self._run_one(indexes[at]),
-            lambda: context.gate.reach(call.principal, self._bucket, call),
-        )
+    async def run(self) -> list[BatchResult]:
+        """Raises Unavailable if that is the error of all objects, so that the client tries another peer."""
+        outcomes = await self._call.context.batches.run(self._keys, self._run_one, self.find_bucket)
         unavailable = [outcome for outcome in outcomes if isinstance(outcome, Unavailable)]
         if len(unavailable) == len(outcomes):
             raise next((error for error in unavailable if isinstance(error, UnknownOutcome)), unavailable[0])
         return [self.failed(outcome) if isinstance(outcome, AtollError) else outcome for outcome in outcomes]
 
+    async def find_bucket(self) -> None:
+        await self._call.context.gate.reach(self._call.principal, self._bucket, self._call)
+
     async def run_alone(self, at: int) -> BatchResult:
-        """For further objects, after `run` has found the bucket. Raises Unavailable."""
+        """Call `find_bucket` first. Raises Unavailable."""
         try:
             async with self._call.context.batches.turns:
                 await asyncio.sleep(0)  # cached objects need no wait, so a crowd would block the event loop
@@ -262,4 +267,5 @@ class _Batch:
             raise
         finally:
             call.context.requests.count(self._operation, status, perf_counter() - began_s, error)
-            ACCESS_LOG.item(call, self._subjects[at], status, error, operation=self._operation)
+            subject = self._bucket, self._keys[at], self._versions.get(at)
+            ACCESS_LOG.item(call, subject, status, error, operation=self._operation)

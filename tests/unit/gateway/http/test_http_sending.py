@@ -45,6 +45,7 @@ def test_copies_are_bounded_in_total_however_many_downloads_arrive(sent: list[in
 def test_a_short_round_is_filled_up_while_there_is_room() -> None:
     assert copy_bytes(1000, 0, 1) == FULL_ROUND_BYTES - 1000
     assert copy_bytes(FULL_ROUND_BYTES, 0, 1) == 0
+    assert copy_bytes(1000, 0, 2000) == 0
 
 
 @pytest.mark.parametrize("extra", [{}, {"sslcontext": object()}], ids=["plain", "TLS"])
