@@ -13,6 +13,8 @@ from functools import lru_cache
 
 MTIME = "mtime"
 MODE = "mode"
+TOP_MARKER = ".atoll-top/"
+"""The key of the marker that has the mode of a bucket's top, which has no key of its own."""
 METADATA_BYTES = 2048
 """The most metadata that an object may have: bytes of all names and values together, in UTF-8."""
 _SECONDS = re.compile(r"(-?)([0-9]{1,11})(?:\.([0-9]{1,30}))?")
@@ -111,6 +113,11 @@ def _permissions_in(text: str, is_folder: bool) -> int | None:
     if is_folder and mode >> 12 == 0 and mode & 0o700 == 0o700:  # s3fs gives a new folder's mode no type
         return mode & 0o777
     return mode & 0o777 if mode & ~0o7777 == (stat.S_IFDIR if is_folder else stat.S_IFREG) else None
+
+
+def is_private(folder: int) -> bool:
+    """Whether a folder's permissions lack a right that a download would give it under the usual umask."""
+    return folder & 0o755 != 0o755
 
 
 def changed_us(metadata: Mapping[str, str] | None, stored_us: int) -> int:

@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import os
 
+from peer.base.filetimes import is_private
+
 UNMARKED = 0o777
 """What a folder without a stored mode counts as."""
 
@@ -29,6 +31,11 @@ def shows_more(mode: int, than: int) -> bool:
     return bool(mode & ~than & 0o055)
 
 
+def let_in(mode: int, than: int) -> int:
+    """All rights of the group, and of others, if they may enter a folder although `than` does not let them."""
+    return (mode & ~than & 0o011) * 0o7
+
+
 def after_replacing(local: int, stored: int) -> int:
     """A file that a download replaces keeps its permissions, but for rights of the group and others that `stored` lacks."""
     return local & (stored | 0o700)
@@ -40,11 +47,6 @@ def after_mirroring(local: int, stored: int, *, is_folder: bool) -> int:
     kept = local & stored
     may_execute = 0 if is_folder else stored & ((kept & 0o044) >> 2)
     return (stored & 0o700) | kept | may_execute
-
-
-def is_private(folder: int) -> bool:
-    """Whether a folder lacks a right that a download would give it under the usual umask."""
-    return folder & 0o755 != 0o755
 
 
 def is_read_only(folder: int) -> bool:

@@ -4,6 +4,7 @@ An empty object whose key ends in `/` is a folder's *marker*, as with s3fs. An o
 the target of a link, as with rclone.
 
 TREE-3  A folder gets its stored mode before anything is written into it. Only its owner's rights wait until the end.
+    If a folder cannot be made private, the files that are written below it are.
 TREE-4  Links are made only on request, after everything else, and never in place of a file or folder. Nothing is written
     through a link (`localtree`).
 TREE-5  A folder wins over an empty object or file of its name. That is named once, and is no failure.
@@ -23,7 +24,7 @@ from pathlib import Path
 from typing import BinaryIO, NamedTuple, Self
 
 from atoll.errors import Denied
-from peer.base.filetimes import modified_ns, permissions_of
+from peer.base.filetimes import TOP_MARKER, modified_ns, permissions_of
 from tools.clikit.localtree import (
     LINK_SUFFIX,
     FolderInTheWay,
@@ -32,10 +33,8 @@ from tools.clikit.localtree import (
     parts_of,
     permissions_in,
 )
-from tools.clikit.permissions import after_mirroring, after_replacing, is_read_only, shows_more
+from tools.clikit.permissions import after_mirroring, after_replacing, is_read_only, let_in, shows_more
 
-TOP_MARKER = ".atoll-top/"
-"""The key of the marker for a bucket's top, which has no key of its own."""
 MAX_LINK_BYTES = 4095
 
 
@@ -113,6 +112,8 @@ class TreeWriter:
         self._said: set[str] = set()
         self._read_only: dict[tuple[str, ...], int] = {}
         """The folders that are writable only for now, with their final modes."""
+        self._withheld: dict[tuple[str, ...], int] = {}
+        """The folders that could not be made private, with the rights that their files must lack."""
         self._links: list[Path] = []
 
     def __enter__(self) -> Self:
@@ -159,7 +160,8 @@ class TreeWriter:
             mode = stat.S_IMODE(os.fstat(folder.fd).st_mode)
             wanted = self.folder_mode(parts, self._read_only.get(tuple(parts), mode), stored)
             self._set_mode(parts, folder.fd, mode, wanted)
-            if shows_more(os.fstat(folder.fd).st_mode, than=stored):
+            if shows_more(actual := os.fstat(folder.fd).st_mode, than=stored):
+                self._withheld[tuple(parts)] = let_in(actual, than=stored)
                 path = self._root.joinpath(*parts)
                 self._say_once(f"warning: {path} could not be made private (mode {stored:03o})")
             elif self._has_existed and not parts and shows_more(mode, than=wanted):
@@ -197,6 +199,13 @@ class TreeWriter:
 
     # --- files and links
 
+    def withheld(self, parts: list[str]) -> int:
+        """The rights that a file must lack, because a folder above it lets in more users than the stored one (TREE-3)."""
+        rights = 0
+        for depth in range(len(parts) if self._withheld else 0):
+            rights |= self._withheld.get(tuple(parts[:depth]), 0)
+        return rights
+
     @contextmanager
     def writing(self, place: Destination, metadata: Mapping[str, str], stored_s: int) -> Iterator[BinaryIO]:
         """A file for the object's bytes. Unless the block raises, they then appear at the place, with the object's time.
@@ -206,7 +215,10 @@ class TreeWriter:
             self.tree.make_link(place.parts, target.getvalue())
             self._links.append(self._root.joinpath(*place.parts))
             return
-        temporary = self.tree.create(place.parts, permissions_of(metadata))
+        permissions = permissions_of(metadata)
+        if withheld := self.withheld(place.parts):
+            permissions = (0o666 if permissions is None else permissions) & ~withheld
+        temporary = self.tree.create(place.parts, permissions)
         try:
             yield temporary.file
             temporary.commit(modified_ns(metadata, stored_s * 10**9))

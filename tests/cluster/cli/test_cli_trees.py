@@ -111,6 +111,21 @@ def test_an_existing_top_is_made_private_unless_all_users_share_it(atoll):
         assert ran.code == 0 and ran.err.count(said) == 1 and read_tree(top)["."].mode == wanted
 
 
+@DOWNLOADS
+@pytest.mark.parametrize(("stored", "wanted"), [(0o700, 0o600), (0o750, 0o640), (0o711, 0o644)])
+def test_the_files_of_a_folder_that_cannot_be_made_private_are_private_themselves(
+    atoll, download, stored, wanted
+):
+    write_tree("src", {".": folder(stored), "a": file(b"new"), "d": folder(), "d/b": file()})
+    atoll("sync", "src", "box/p")
+    write_tree("shared", {".": folder(0o1777), "a": file(b"older", 0o664)})
+    for _ in range(2):
+        ran = atoll(*download, "s3://box/p", "./shared")
+        assert ran.code == 0 and "could not be made private" in ran.err
+        tree = read_tree("shared")
+        assert (tree["a"], tree["d/b"]) == (file(b"new", wanted), file(mode=wanted))
+
+
 @pytest.mark.parametrize(("mask", "edited"), [(0o022, 0o664), (0o077, 0o600)])
 def test_the_umask_changes_a_stored_mode_only_to_keep_new_contents_private(atoll, mask, edited):
     write_tree("src", {".": folder(), "a": file(b"1", 0o664), "b": file(b"1", 0o664)})

@@ -23,7 +23,7 @@ from atoll.client.model import Stored
 from atoll.client.sync import Client
 from atoll.client.transfers.batches import Batches, SmallPut
 from atoll.errors import AtollError, Invalid, NotFound, Unavailable
-from peer.base.filetimes import MODE, MTIME, mode_text, mtime_text, with_entry
+from peer.base.filetimes import MODE, MTIME, TOP_MARKER, mode_text, mtime_text, with_entry
 from peer.base.stated_md5 import MD5
 from peer.base.system import is_dir, is_file
 from tools.cli.data.describing import headers_in, pairs_in
@@ -39,7 +39,7 @@ from tools.clikit.permissions import needs_marker
 from tools.clikit.progress import Transfers
 from tools.clikit.rules import needs
 from tools.clikit.session import connect, note, split_target
-from tools.clikit.tree_writer import TOP_MARKER, key_in
+from tools.clikit.tree_writer import key_in
 
 PARTS_SINGLE_FILE, PARTS_SEVERAL_FILES = 4, 2
 """How many parts of a large file are sent at once: if it is the only file, and if there are several."""

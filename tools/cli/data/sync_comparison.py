@@ -8,11 +8,11 @@ from itertools import chain
 from typing import Any, NamedTuple
 
 from atoll.client.model import ObjectInfo
+from peer.base.filetimes import TOP_MARKER
 from tools.cli.data.sync_patterns import is_excluded
 from tools.cli.data.sync_ways import Across, Direction
 from tools.clikit.differences import Accents, Entry, Protected, noting_empty, pairs, readable
 from tools.clikit.localtree import LINK_SUFFIX, LocalFile, Skipped, Unmappable
-from tools.clikit.tree_writer import TOP_MARKER
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,7 +176,7 @@ class Comparison:
             return None
         if new.is_empty and old and not (old.is_empty or old.permissions is None or self._options.delete):
             return None  # so may this, and its mode must not open the files that stay
-        if self._direction.folder_action(new, step.old) or self._direction.must_prepare(new):
+        if self._direction.folder_action(new, step.old) or self._direction.must_prepare(new, old):
             return step
         if isinstance(new.origin, ObjectInfo) and new.name:
             self._report.unchanged()

@@ -18,7 +18,7 @@ from atoll.client.protocol.wire import check_key
 from atoll.client.sync import Client
 from atoll.client.transfers.batches import Batches, SmallObject, SmallPut
 from atoll.errors import Invalid
-from peer.base.filetimes import MODE, MTIME, mode_text, mtime_text
+from peer.base.filetimes import MODE, MTIME, TOP_MARKER, mode_text, mtime_text
 from peer.base.stated_md5 import MD5
 from peer.base.system import is_dir
 from tools.cli.data.get import Fetch, fetch
@@ -40,7 +40,7 @@ from tools.clikit.permissions import (
     umask,
 )
 from tools.clikit.progress import Transfers
-from tools.clikit.tree_writer import TOP_MARKER, Kind, TreeWriter, key_in, shadow_notice
+from tools.clikit.tree_writer import Kind, TreeWriter, key_in, shadow_notice
 
 UPDATE = "update"
 """The action for an entry that has the right contents, but another time or other permissions."""
@@ -102,7 +102,7 @@ class Direction[From: (Path, Below), To: (Path, Below)](ABC):
     def note_shadowed(self, entry: Entry) -> None:
         self._say(shadow_notice(entry.name))
 
-    def must_prepare(self, new: Entry) -> bool:
+    def must_prepare(self, new: Entry, old: Entry | None) -> bool:
         """Whether `prepare` must be called for a folder even if it is unchanged."""
         return False
 
@@ -385,10 +385,16 @@ class Down(Direction[Below, Path]):
         assert new.permissions is not None and old.permissions is not None
         if new.is_folder:
             return self._writer.folder_mode(new.name.split("/")[:-1], old.permissions, new.permissions)
-        return after_mirroring(old.permissions, new.permissions, is_folder=False)
+        stored = new.permissions & ~self._writer.withheld(new.name.split("/"))
+        return after_mirroring(old.permissions, stored, is_folder=False)
 
-    def must_prepare(self, new: Entry) -> bool:
-        return new.permissions is not None and is_read_only(new.permissions)
+    def must_prepare(self, new: Entry, old: Entry | None) -> bool:
+        if new.permissions is None:
+            return False
+        stays_open = (
+            not new.name and old is not None and shows_more(old.permissions or 0, than=new.permissions)
+        )
+        return stays_open or is_read_only(new.permissions)
 
     def prepare(self, new: Entry) -> None:
         job = self._job(new)

@@ -11,7 +11,7 @@ from typing import Any, TextIO
 import click
 
 from atoll.errors import AtollError, Conflict, Corrupt
-from peer.base.filetimes import modified_ns, permissions_of
+from peer.base.filetimes import TOP_MARKER, modified_ns, permissions_of
 from peer.base.system import exists
 from peer.runtime.recovery.export import Export, Found
 from peer.runtime.recovery.override import Override, plan, write
@@ -22,7 +22,6 @@ from tools.clikit.localtree import LocalTree, Unmappable, parts_of
 from tools.clikit.output import clean, count_text, emit_one, size_text
 from tools.clikit.permissions import umask
 from tools.clikit.session import note
-from tools.clikit.tree_writer import TOP_MARKER
 
 LIST = "objects.jsonl"
 UNNAMED = "_unnamed"
