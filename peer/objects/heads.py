@@ -36,6 +36,7 @@ import msgpack
 import msgspec
 
 from atoll.errors import Corrupt
+from peer.base.filetimes import permissions_of
 from peer.objects import fields
 from peer.objects.classes import class_of
 from peer.objects.encryption.customer import Access
@@ -232,6 +233,11 @@ class Head(NamedTuple):
     def marks_shared_folder(self, key: bytes) -> bool:
         """Whether this is a folder's marker with a share id. Deleting it would end the folder's links (GUEST-8)."""
         return key.endswith(b"/") and not self.size and bool(self.share_id)
+
+    def folder_permissions(self, key: bytes) -> int | None:
+        """If this is a folder's marker, the permissions that it stores."""
+        is_folder = key.endswith(b"/") and not self.size
+        return permissions_of(self.metadata or {}, is_folder=True) if is_folder else None
 
     @property
     def has_moved(self) -> bool:

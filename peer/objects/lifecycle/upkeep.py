@@ -36,6 +36,7 @@ import msgpack
 from blake3 import blake3
 
 from atoll.errors import AtollError, Corrupt, Unavailable
+from peer.base.filetimes import TOP_MARKER, is_private
 from peer.base.jobs.workers import NOTE_EVERY_S, Job, PassWorker
 from peer.base.times import SECOND_US
 from peer.objects.buckets import is_changing
@@ -64,6 +65,7 @@ from peer.objects.keyrows import (
     read_row,
 )
 from peer.objects.lifecycle.rules import DAY_S, SETTING, Lifecycle, VersionsOfKey
+from peer.objects.listing import list_objects
 from peer.objects.multipart.parts import COMPLETING
 from peer.objects.multipart.settlement import is_stale
 from peer.objects.renames import renames_space
@@ -555,8 +557,20 @@ class Upkeep(PassWorker):
 
     async def _expire(self, bucket: Bucket, key: bytes, head: Head) -> None:
         """Delete the current version as a client would, if it still equals `head` (UPKEEP-1)."""
-        await self._objects.delete(bucket.name, key, Conditions(judged=head))
-        self._count_job("expired")
+        if not await self._keeps_files_private(bucket, key, head):
+            await self._objects.delete(bucket.name, key, Conditions(judged=head))
+            self._count_job("expired")
+
+    async def _keeps_files_private(self, bucket: Bucket, key: bytes, head: Head) -> bool:
+        """Whether it is the marker of a private folder that still has contents. Without it, a download would open them."""
+        mode = head.folder_permissions(key)
+        if mode is None or not is_private(mode):
+            return False
+        folder = b"" if key == TOP_MARKER.encode() else key
+        page = await list_objects(
+            self._objects, self._replica, bucket.name, prefix=folder, delimiter=b"", after=b"", limit=2
+        )
+        return page.next is not None or any(other != key for other, _ in page.objects)
 
     async def _encrypt(self, bucket: Bucket, key: bytes, head: Head) -> None:
         """If encryption raises, the version stays counted in `_plain`."""

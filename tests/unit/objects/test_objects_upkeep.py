@@ -12,11 +12,21 @@ import pytest
 from atoll.errors import NotFound, Unavailable
 from peer.objects import callers
 from peer.objects.conditions import Conditions
-from peer.objects.heads import CLOSED_FOR_RESTORE, ENABLED, KEPT, NEVER, SUSPENDED, Bucket, Unsettled
+from peer.objects.heads import (
+    CLOSED_FOR_RESTORE,
+    ENABLED,
+    KEPT,
+    NEVER,
+    SUSPENDED,
+    Attributes,
+    Bucket,
+    Unsettled,
+)
 from peer.objects.lifecycle import upkeep
 from peer.objects.lifecycle.rules import SETTING
 from peer.objects.lifecycle.upkeep import STARTING_S
 from peer.objects.multipart.parts import UploadRows
+from peer.objects.store import ObjectPut
 from peer.objects.versions.history import History
 from peer.replication.ballot import NONE
 from peer.replication.keys import HISTORY, PART, UPLOAD, unescaped
@@ -62,6 +72,35 @@ def test_matching_objects_expire_after_the_days_of_their_rule() -> None:
         assert all(one.detail["expired"] for one in cluster.upkeep), "they share the work"
 
     simulate(scenario)
+
+
+@pytest.mark.parametrize("versioning", [NEVER, ENABLED])
+def test_the_marker_of_a_private_folder_expires_only_after_its_contents(versioning: int) -> None:
+    async def scenario(cluster: UpkeepPeers) -> None:
+        async def current_keys() -> list[bytes]:
+            entries = (await cluster.a.versions("bucket")).entries
+            return [one.key for one in entries if one.latest and not one.head.is_marker]
+
+        await cluster.set_rules({"expire": {"days": 2}})
+        for key, mode in [
+            (b".atoll-top/", "040700"),
+            (b"d/", "040750"),
+            (b"d/e/", "040700"),
+            (b"open/", "040755"),
+        ]:
+            attributes = Attributes("application/x-directory", {"mode": mode})
+            await cluster.a.write("bucket", key, Body(b""), ObjectPut(attributes, size=0))
+        await asyncio.sleep(3 * DAY_S)
+        for key in (b"d/a", b"open/a"):
+            await cluster.put(key)
+        await cluster.run()
+        assert await current_keys() == [b".atoll-top/", b"d/", b"d/a", b"open/a"]
+        await asyncio.sleep(3 * DAY_S)
+        for _ in range(3):
+            await cluster.run()
+        assert not await current_keys()
+
+    simulate(scenario, versioning)
 
 
 @pytest.mark.parametrize("way", ["copy", "rewind", "remove the marker", "remove the newer version"])

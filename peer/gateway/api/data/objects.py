@@ -9,7 +9,7 @@ from aiohttp import web
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from atoll.errors import invalid_argument
-from peer.base.filetimes import MTIME, changed_us
+from peer.base.filetimes import MODE, MTIME, changed_us, mode_text
 from peer.base.shapes import Count, Time, about
 from peer.base.times import iso_decimal, iso_time
 from peer.gateway.api.arguments import time_us
@@ -287,7 +287,7 @@ async def list_objects(
             entry.public = await permit.allows(Action.GetObjectAcl, key, head) or UNSET
         if metadata:
             readable = permit.allows_all or await permit.allows(Action.GetObject, key, head)
-            entry.metadata = split(head.metadata)[1] if readable else {}
+            entry.metadata = _listed_metadata(key, head, may_read=readable)
     return Reply(response, headers={"Content-Type": JSON})
 
 
@@ -304,12 +304,20 @@ async def _listing_at(
         if name != (bucket, key):
             entry.now = PresentName(name.bucket, text_of(name.key))
         if metadata:
-            entry.metadata = split(head.metadata)[1] if await past.may_read(name, head) else {}
+            entry.metadata = _listed_metadata(key, head, may_read=await past.may_read(name, head))
     response.warnings = past.warnings
     response.missing = [
         MissingObject(text_of(key), KeyProblem(**error_fields(error, {}))) for key, error in page.missing
     ]
     return response
+
+
+def _listed_metadata(key: bytes, head: Head, *, may_read: bool) -> dict[str, str]:
+    """Whoever lists a folder learns its mode, because a download of its files must keep it private."""
+    if may_read:
+        return split(head.metadata)[1]
+    mode = head.folder_permissions(key)
+    return {} if mode is None else {MODE: mode_text(mode, is_folder=True)}
 
 
 async def permitted_page(

@@ -43,6 +43,14 @@ def test_a_listing_hides_the_metadata_of_denied_objects(cluster: ClusterWorld, m
     assert {one["key"]: one["metadata"] for one in listed} == {"open": {"about": "open"}, "secret": {}}
 
 
+def test_a_listing_shows_only_the_mode_of_a_denied_folder(cluster: ClusterWorld, bucket: str) -> None:
+    for key in ("private/", "secret"):
+        put(cluster, bucket, key, b"", x_atoll_meta_mode="16832", x_atoll_meta_about="x")
+    deny(cluster, bucket, "GetObject", "*")
+    listed = cluster.call("GET", f"/v1/buckets/{bucket}/objects?metadata=true").json["objects"]
+    assert [one["metadata"] for one in listed] == [{"mode": "040700"}, {}]
+
+
 def test_a_bulk_delete_spares_only_the_denied_keys(cluster: ClusterWorld, mixed: str) -> None:
     deny(cluster, mixed, "DeleteObject", "secret")
     objects = [{"key": "secret"}, {"key": "open"}]
