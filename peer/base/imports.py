@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from importlib import import_module
@@ -11,12 +12,15 @@ from types import ModuleType
 
 @contextmanager
 def collector_paused() -> Iterator[None]:
-    """For the imports of a command: they leave little garbage, and searching for it would take a tenth of their time."""
-    was_enabled = gc.isenabled()
+    """For the imports of a command: they leave little garbage, and searching for it would take a tenth of their time.
+    Later collections skip what they have made."""
+    was_enabled, modules = gc.isenabled(), len(sys.modules)
     gc.disable()
     try:
         yield
     finally:
+        if len(sys.modules) > modules:
+            gc.freeze()
         if was_enabled:
             gc.enable()
 
