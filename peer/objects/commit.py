@@ -240,10 +240,10 @@ class Commit:
 
     def _judge(self, known: Bucket, head: Head | None, kept: Current | None, current: Current) -> Any:
         """`kept`: the head that this commit has already copied into history."""
-        conditions, versioned = self._head_change.conditions, known.versioning != NEVER
-        if self._head_change.began and current.floor >= self._head_change.began:
+        change = self._head_change
+        if change.began and current.floor >= change.began:
             return Forgotten("this change may have been made already, and deleted since; read the key")
-        if self._head_change.unless and current.names(self._head_change.unless):
+        if change.unless and current.names(change.unless):
             return Cancelled()
         try:
             old = decoded(current)
@@ -253,7 +253,7 @@ class Commit:
             self._next_step = SETTLE, current
             return Keep
         existing = None if old is None or old.is_marker else old
-        if conditions is not None and (refusal := conditions.refusal(existing)):
+        if change.conditions is not None and (refusal := change.conditions.refusal(existing)):
             return refusal
         if self._must_inherit(existing.share_id if existing else b"", current):
             return Keep
@@ -261,8 +261,12 @@ class Commit:
             return Assign(None)
         if existing is not None and not (head.is_marker or existing.is_implied):
             head = head.overwriting(existing)
-        if not versioned:
+        if known.versioning == NEVER:
             return self._assigning(head)
+        return self._judge_version(head, old, kept, current)
+
+    def _judge_version(self, head: Head, old: Head | None, kept: Current | None, current: Current) -> Any:
+        """A new version must lie above the old one (VERSION-1), which history may have to keep first (VERSION-2)."""
         if not _is_newer(head, current):
             self._next_step = RENEW, current
             return Keep

@@ -99,15 +99,13 @@ class Transfers:
 
     def _free_buffers(self, holders: Sequence[Body]) -> None:
         shortage, limit_s = self._objects.uploads.shortage(), self.limits.pressed_body_s
+        has_just_cut = time.monotonic() < self._cut_s + limit_s
         wasting = [body for body in holders if body.wastes(shortage, limit_s)]
-        if shortage.waited_s > limit_s and time.monotonic() < self._cut_s + limit_s:
+        if has_just_cut and shortage.waited_s > limit_s:
             # The buffers that were just freed may have gone to more of a stalled crowd, which must be cleared quickly.
             wasting = [body for body in holders if body in wasting or body.never_began(limit_s / 5)]
-        if not wasting and shortage.blocked_s > limit_s and time.monotonic() > self._cut_s + limit_s:
-            slow = [body for body in holders if body.is_below(MIN_UPLOAD_BYTES_S, limit_s)]
-            wasting = _one_of_many(slow)
-            if not wasting and shortage.waited_s > MAX_PATIENCE * limit_s:
-                wasting = sorted(slow, key=lambda body: body.bytes_per_s)[: (len(slow) + 1) // 2]
+        if not wasting and not has_just_cut:
+            wasting = _slow_to_cut(holders, shortage, limit_s)
         for body in wasting:
             self._cut_s = time.monotonic()
             self._cut(body, "the body came too slowly while other requests waited for its buffer")
@@ -132,6 +130,19 @@ class Transfers:
             client.cut(reason)
         else:
             client.abort()
+
+
+def _slow_to_cut(holders: Sequence[Body], shortage: Shortage, limit_s: float) -> list[Body]:
+    """The slow uploads that give way to blocked requests: one of a user with several, or in the end the slower half."""
+    if shortage.blocked_s <= limit_s:
+        return []
+    slow = [body for body in holders if body.is_below(MIN_UPLOAD_BYTES_S, limit_s)]
+    if chosen := _one_of_many(slow):
+        return chosen
+    if shortage.waited_s <= MAX_PATIENCE * limit_s:
+        return []
+    slow.sort(key=lambda body: body.bytes_per_s)
+    return slow[: math.ceil(len(slow) / 2)]
 
 
 def _one_of_many(slow: Sequence[Body]) -> list[Body]:
