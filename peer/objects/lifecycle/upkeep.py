@@ -560,6 +560,8 @@ class Upkeep(PassWorker):
         if not await self._keeps_files_private(bucket, key, head):
             await self._objects.delete(bucket.name, key, Conditions(judged=head))
             self._count_job("expired")
+        elif is_plain(bucket, head):
+            await self._encrypt(bucket, key, head)
 
     async def _keeps_files_private(self, bucket: Bucket, key: bytes, head: Head) -> bool:
         """Whether it is the marker of a private folder that still has contents. Without it, a download would open them."""

@@ -13,12 +13,13 @@ from atoll.errors import AtollError, Corrupt, NotFound, UnknownOutcome
 from peer.objects.encryption.backfill import checked_mark
 from peer.objects.encryption.ciphers import BucketCipher
 from peer.objects.encryption.masters import MissingMaster, fingerprint_of, masters_in
-from peer.objects.heads import ENABLED, NEVER, NULL, SUSPENDED, Head
+from peer.objects.heads import ENABLED, NEVER, NULL, SUSPENDED, Attributes, Head
 from peer.objects.lifecycle import upkeep
 from peer.objects.lifecycle.rules import SETTING, Lifecycle
 from peer.objects.lifecycle.upkeep import Upkeep
 from peer.objects.multipart.completion import RequestedPart
 from peer.objects.references import NAMING
+from peer.objects.store import ObjectPut
 from tests.support.effort import only
 from tests.support.objects.encrypted import CHUNK, LONG, NEW, OLD, SECRET, SHORT, Encrypted, simulate
 from tests.support.objects.tended import complete
@@ -506,5 +507,22 @@ def test_peers_that_miss_the_start_encrypt_soon_and_report_it_only_then() -> Non
         for key in keys:
             assert (await it.a.find("bucket", key)).head.key_number
         assert all(one.due_s() > one.env.now() + 3000 for one in workers), "the passes come to rest"
+
+    simulate(scenario, switched_on=False)
+
+
+def test_an_expired_marker_that_stays_for_its_private_folder_is_encrypted() -> None:
+    async def scenario(it) -> None:
+        await it.a.settings.set(
+            "bucket", SETTING, Lifecycle.parse({"rules": [{"expire": {"days": 2}}]}).encode()
+        )
+        marker = ObjectPut(Attributes("application/x-directory", {"mode": "040700"}), size=0)
+        await it.a.write("bucket", b"d/", Body(b""), marker)
+        await asyncio.sleep(40)
+        await it.put(b"d/a", b"hello")
+        await it.b.buckets.encrypt("bucket")
+        for store, objects in zip(it.stores, it.all, strict=True):
+            await complete(Upkeep(store.peer.replica, store.peer.rows, objects, day_s=10))
+        assert (await it.a.find("bucket", b"d/")).head.key_number
 
     simulate(scenario, switched_on=False)
