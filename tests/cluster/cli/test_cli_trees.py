@@ -195,6 +195,15 @@ def test_with_delete_each_kind_replaces_each_other(atoll, old, new):
     assert read_tree("back") == read_tree("src")
 
 
+def test_a_dry_run_names_what_is_deleted_when_a_folder_becomes_a_link(atoll):
+    write_tree("src", {"a": file(), "g": link("a")})
+    write_tree("back", {"g": folder(), "g/x": file(), "empty": folder()})
+    atoll("sync", "--links", "keep", "src", "box/p")
+    command = "sync", "--links", "keep", "--delete", "-o", "jsonl", "box/p", "./back"
+    announced, done = (sorted(atoll(*command, *more).out.splitlines()) for more in (["-n"], []))
+    assert announced == done and read_tree("back")["g"] == link("a")
+
+
 def test_a_disk_without_modes_changes_no_marker(atoll, cluster, monkeypatch):
     write_tree("src", {"d": folder(0o700), "d/a": file()})
     atoll("sync", "src", "box/p")

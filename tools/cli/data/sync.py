@@ -172,7 +172,6 @@ class _Sync:
         """Whether the latest comparison found no usable file in the source."""
         self._confirmed = False
         self._surplus = 0
-        self._has_surplus_folders = False
         self._updated = 0
         self._deleted = 0
         self._unmapped = 0
@@ -238,8 +237,6 @@ class _Sync:
                 continue
             if not step.goes_with_contents:
                 self._surplus += 1
-            if step.entry.is_folder:
-                self._has_surplus_folders = True
 
     def _steps(self) -> Iterator[Step]:
         return iter(self._kept_steps) if self._kept_all else self._differences(Report())
@@ -347,13 +344,21 @@ class _Sync:
     def _delete(self, chosen: Callable[[str], bool] = lambda name: True) -> None:
         """Folders go last, so that none loses its marker while it has files. They go in order, the inner ones first."""
 
-        def surplus(*, of_folders: bool) -> Iterator[Step]:
-            steps = (step for step in self._steps() if step.new is None and chosen(step.entry.path))
-            return (step for step in steps if step.entry.is_folder == of_folders)
+        def surplus() -> Iterator[Step]:
+            return (step for step in self._steps() if step.new is None and chosen(step.entry.path))
 
-        self._remove(surplus(of_folders=False), self._jobs)
-        if self._has_surplus_folders and not self._tally.failed:
-            self._remove(surplus(of_folders=True), 1)
+        def files() -> Iterator[Step]:
+            for step in surplus():
+                if not step.entry.is_folder:
+                    yield step
+                elif len(folders) <= MAX_KEPT:
+                    folders.append(step)
+
+        folders: list[Step] = []  # a later comparison would take the emptied ones for empty folders
+        self._remove(files(), self._jobs)
+        if not self._tally.failed:
+            compared_again = (step for step in surplus() if step.entry.is_folder)
+            self._remove(iter(folders) if len(folders) <= MAX_KEPT else compared_again, 1)
 
     def _remove(self, steps: Iterator[Step], workers: int) -> None:
         def surplus() -> Iterator[Sequence[Step]]:
