@@ -124,11 +124,11 @@ def next_round_bytes(asked_bytes: int, sent_bytes: int) -> int:
     return max(MIN_ROUND_BYTES, 2 * sent_bytes if sent_bytes == asked_bytes else sent_bytes)
 
 
-def copy_bytes(sent_bytes: int, copied_bytes: int, transfers: int) -> int:
+def copy_bytes(sent_bytes: int, copied_bytes: int, sharers: int) -> int:
     """How much a download may copy out of its buffer, within the port's limit on such copies (SEND-3)."""
-    if transfers > CROWD_CONNECTIONS:  # each share would be too small to save a round
+    if sharers > CROWD_CONNECTIONS:  # each share would be too small to save a round
         return 0
-    return max(0, min(FULL_ROUND_BYTES - sent_bytes, COPIES_BYTES // transfers, COPIES_BYTES - copied_bytes))
+    return max(0, min(FULL_ROUND_BYTES - sent_bytes, COPIES_BYTES // sharers, COPIES_BYTES - copied_bytes))
 
 
 class Sender(Transfer):
@@ -251,11 +251,11 @@ class Sender(Transfer):
 
     @property
     def _sharers(self) -> int:
-        """Among how many it shares the port's memory. Until its client is proven, it may be the first of a crowd."""
-        transfers = len(self._transfers.active)
-        if self.outflow.is_proven:
-            return transfers
-        return max(transfers, inflow_of(self._request).budget.connections)
+        """How many downloads share the port's memory. In a crowd, each connection may be about to begin one."""
+        transfers, connections = len(self._transfers.active), inflow_of(self._request).budget.connections
+        if connections > CROWD_CONNECTIONS and not self.outflow.is_proven:
+            return max(transfers, connections)
+        return transfers
 
     def _offer(self, view: memoryview) -> int:
         share_bytes = ALL_TLS_BYTES // self._sharers

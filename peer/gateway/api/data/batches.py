@@ -221,9 +221,7 @@ class _Batch:
         self._call, self._operation, self._work = call, operation, work
         self._bucket, self._keys, self._versions = bucket, keys, versions
         for key in keys:
-            check_key(key)
-        for key in self._keys:
-            call.context.gate.check(call.principal, action, self._bucket, key)
+            call.context.gate.check(call.principal, action, bucket, check_key(key))
 
     async def run(self) -> list[BatchResult]:
         """Raises Unavailable if that is the error of all objects, so that the client tries another peer."""
