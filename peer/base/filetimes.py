@@ -1,4 +1,4 @@
-"""A file's modification time and mode in the metadata of its object.
+"""A file's modification time and mode in the metadata of its object, and a folder's mode in that of its marker.
 
 The entry `mtime` has seconds since 1970 with up to nine decimals, as rclone and s3fs write it. The entry `mode` has
 `st_mode`: in octal from Atoll and rclone, and in decimal from s3fs. s3cmd and mc keep both values in one entry of their own.

@@ -13,13 +13,13 @@ from types import ModuleType
 @contextmanager
 def collector_paused() -> Iterator[None]:
     """For the imports of a command: they leave little garbage, and searching for it would take a tenth of their time.
-    Later collections skip what they have made."""
+    Later collections skip the imported objects, too."""
     was_enabled, modules = gc.isenabled(), len(sys.modules)
     gc.disable()
     try:
         yield
     finally:
-        if len(sys.modules) > modules:
+        if len(sys.modules) > modules:  # or a process that runs many commands would keep all its garbage
             gc.freeze()
         if was_enabled:
             gc.enable()

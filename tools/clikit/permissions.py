@@ -31,9 +31,9 @@ def shows_more(mode: int, than: int) -> bool:
     return bool(mode & ~than & 0o055)
 
 
-def let_in(mode: int, than: int) -> int:
+def rights_of_intruders(mode: int, than: int) -> int:
     """All rights of the group, and of others, if they may enter a folder although `than` does not let them."""
-    return (mode & ~than & 0o011) * 0o7
+    return (mode & ~than & 0o011) * 0o7  # spreads each execute bit over its three rights
 
 
 def after_replacing(local: int, stored: int) -> int:

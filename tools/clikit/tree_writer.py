@@ -33,7 +33,13 @@ from tools.clikit.localtree import (
     parts_of,
     permissions_in,
 )
-from tools.clikit.permissions import after_mirroring, after_replacing, is_read_only, let_in, shows_more
+from tools.clikit.permissions import (
+    after_mirroring,
+    after_replacing,
+    is_read_only,
+    rights_of_intruders,
+    shows_more,
+)
 
 MAX_LINK_BYTES = 4095
 
@@ -161,7 +167,7 @@ class TreeWriter:
             wanted = self.folder_mode(parts, self._read_only.get(tuple(parts), mode), stored)
             self._set_mode(parts, folder.fd, mode, wanted)
             if shows_more(actual := os.fstat(folder.fd).st_mode, than=stored):
-                self._withheld[tuple(parts)] = let_in(actual, than=stored)
+                self._withheld[tuple(parts)] = rights_of_intruders(actual, than=stored)
                 path = self._root.joinpath(*parts)
                 self._say_once(f"warning: {path} could not be made private (mode {stored:03o})")
             elif self._has_existed and not parts and shows_more(mode, than=wanted):
@@ -201,8 +207,10 @@ class TreeWriter:
 
     def withheld(self, parts: list[str]) -> int:
         """The rights that a file must lack, because a folder above it lets in more users than the stored one (TREE-3)."""
+        if not self._withheld:
+            return 0
         rights = 0
-        for depth in range(len(parts) if self._withheld else 0):
+        for depth in range(len(parts)):
             rights |= self._withheld.get(tuple(parts[:depth]), 0)
         return rights
 

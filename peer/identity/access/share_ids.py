@@ -191,7 +191,7 @@ class ShareIds:
     async def _has_id_of_folder(self, link: Link, links: Links) -> bool:
         """A mirror may have deleted the folder's marker. Then only the folder's links, also ended ones, have its id."""
         markers = [await self.head_at(link.bucket, folder) for folder in folders_above(link.key)]
-        if not markers:
+        if not markers:  # it is in no folder
             return False
         if any(marker and marker.share_id == link.share_id for marker in markers):
             return True

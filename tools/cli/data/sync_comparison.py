@@ -176,7 +176,7 @@ class Comparison:
             return None
         if new.is_empty and old and not (old.is_empty or old.permissions is None or self._options.delete):
             return None  # so may this, and its mode must not open the files that stay
-        if self._direction.folder_action(new, step.old) or self._direction.must_prepare(new, old):
+        if self._direction.folder_action(new, step.old) or self._direction.must_prepare(new):
             return step
         if isinstance(new.origin, ObjectInfo) and new.name:
             self._report.unchanged()

@@ -102,7 +102,7 @@ class Direction[From: (Path, Below), To: (Path, Below)](ABC):
     def note_shadowed(self, entry: Entry) -> None:
         self._say(shadow_notice(entry.name))
 
-    def must_prepare(self, new: Entry, old: Entry | None) -> bool:
+    def must_prepare(self, new: Entry) -> bool:
         """Whether `prepare` must be called for a folder even if it is unchanged."""
         return False
 
@@ -388,13 +388,8 @@ class Down(Direction[Below, Path]):
         stored = new.permissions & ~self._writer.withheld(new.name.split("/"))
         return after_mirroring(old.permissions, stored, is_folder=False)
 
-    def must_prepare(self, new: Entry, old: Entry | None) -> bool:
-        if new.permissions is None:
-            return False
-        stays_open = (
-            not new.name and old is not None and shows_more(old.permissions or 0, than=new.permissions)
-        )
-        return stays_open or is_read_only(new.permissions)
+    def must_prepare(self, new: Entry) -> bool:
+        return new.permissions is not None and is_read_only(new.permissions)
 
     def prepare(self, new: Entry) -> None:
         job = self._job(new)
