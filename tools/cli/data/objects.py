@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from dataclasses import replace
 
 import click
 
@@ -11,6 +12,7 @@ from atoll.client.sync import Client
 from atoll.errors import AtollError, NotFound
 from tools.cli.data.buckets import describe_bucket
 from tools.cli.data.describing import of_version
+from tools.cli.data.removals import Removals
 from tools.cli.root import tell
 from tools.clikit.candidates import objects
 from tools.clikit.common_options import confirms, connects, lists
@@ -121,6 +123,7 @@ def _lines(info: ObjectInfo) -> list[tuple[str, str]]:
 )
 @of_version("Permanently remove this version")
 @confirms
+@lists
 @connects
 def rm(
     targets: tuple[str, ...], recursive: bool, versions: bool, force: bool, jobs: int, version: str | None
@@ -130,10 +133,17 @@ def rm(
 
     The links and shares of an object end with it.
     """
-    if recursive:
-        from tools.cli.data.remove_tree import remove_tree
+    with Removals() as removals:
+        if recursive:
+            from tools.cli.data.remove_tree import remove_tree
 
-        return remove_tree(targets, jobs, force, versions)
+            removals.exit_code = remove_tree(targets, jobs, force, versions, removals)
+        else:
+            removals.exit_code = _remove_each(targets, force, version, removals)
+    return removals.exit_code
+
+
+def _remove_each(targets: tuple[str, ...], force: bool, version: str | None, removals: Removals) -> int:
     names = [need_key(target) for target in targets]
     done, code = 0, 0
     with connect() as client:
@@ -144,7 +154,8 @@ def rm(
                     _require(client, bucket, key, version)
                 elif "*" in key:
                     note(NO_WILDCARDS)
-                client.delete(bucket, key, version=version)
+                deleted = client.delete(bucket, key, version=version)
+                removals.add(deleted if force else replace(deleted, existed=True))
                 done += 1
             except AtollError as problem:
                 code = tell(problem)

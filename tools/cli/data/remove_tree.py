@@ -13,6 +13,7 @@ from atoll.errors import Denied, NotFound
 from tools.cli.data.left_behind import Leftovers, left_behind
 from tools.cli.data.measure import COUNT_S, measure
 from tools.cli.data.places import Below, below
+from tools.cli.data.removals import Removals
 from tools.clikit.common_options import current
 from tools.clikit.exits import NOT_FOUND
 from tools.clikit.habits import NO_WILDCARDS
@@ -24,7 +25,7 @@ from tools.clikit.session import confirm, connect, note
 PAGE_OF_KEY = 50
 
 
-def remove_tree(targets: tuple[str, ...], jobs: int, force: bool, versions: bool) -> int:
+def remove_tree(targets: tuple[str, ...], jobs: int, force: bool, versions: bool, removals: Removals) -> int:
     """Remove all keys below each target, after a confirmation. Returns the exit code of the last target that failed.
     `force` accepts a target with nothing below it. `versions` also removes old versions and delete markers.
     """
@@ -36,12 +37,14 @@ def remove_tree(targets: tuple[str, ...], jobs: int, force: bool, versions: bool
                 note(clean(f"atoll: skipped {target}"))
             else:
                 place = below(target)
-                result, gave_up = _remove(client, place, jobs, force, versions)
+                result, gave_up = _remove(client, place, jobs, force, versions, removals)
                 code = result or code
     return code
 
 
-def _remove(client: Client, place: Below, jobs: int, force: bool, versions: bool) -> tuple[int, bool]:
+def _remove(
+    client: Client, place: Below, jobs: int, force: bool, versions: bool, removals: Removals
+) -> tuple[int, bool]:
     """Returns the exit code, and whether it gave up and closed `client`."""
     count_s = COUNT_S if has_terminal() or not current().yes else 0.0
     keys: Iterable[str | tuple[str, str]]
@@ -62,14 +65,14 @@ def _remove(client: Client, place: Below, jobs: int, force: bool, versions: bool
         client.on_trouble(steps.say)
         tally = Tally(jobs, steps.say)
         if versions:
-            _remove_left_behind(client, place, steps, tally)
+            _remove_left_behind(client, place, steps, tally, removals)
         if not tally.gave_up:
-            _remove_keys(client, place.bucket, keys, steps, tally, jobs)
+            _remove_keys(client, place.bucket, keys, steps, tally, removals, jobs)
         steps.summary(tally.failed)
     return tally.exit_code(), tally.gave_up
 
 
-def _remove_left_behind(client: Client, place: Below, steps: Steps, tally: Tally) -> None:
+def _remove_left_behind(client: Client, place: Below, steps: Steps, tally: Tally, removals: Removals) -> None:
     """Runs first, because only the versions below `place` lead to these."""
 
     def list_versions(bucket: str, key: str, version: str | None) -> Iterator[VersionInfo]:
@@ -85,7 +88,7 @@ def _remove_left_behind(client: Client, place: Below, steps: Steps, tally: Tally
         for bucket, group in groupby(infos, key=lambda info: info.bucket):
             if not tally.gave_up:
                 keys = [(info.key, info.version) for info in group]
-                _remove_keys(client, bucket, keys, steps, tally, 1)
+                _remove_keys(client, bucket, keys, steps, tally, removals, 1)
 
     def all_leftovers() -> Iterator[Leftovers]:
         for key, history in groupby(client.versions(place.bucket, place.prefix), key=lambda info: info.key):
@@ -109,7 +112,13 @@ def _remove_left_behind(client: Client, place: Below, steps: Steps, tally: Tally
 
 
 def _remove_keys(
-    client: Client, bucket: str, keys: Iterable[str | tuple[str, str]], steps: Steps, tally: Tally, jobs: int
+    client: Client,
+    bucket: str,
+    keys: Iterable[str | tuple[str, str]],
+    steps: Steps,
+    tally: Tally,
+    removals: Removals,
+    jobs: int,
 ) -> None:
     def remove(page: Sequence[str | tuple[str, str]]) -> Sequence[Deleted]:
         return client.delete_many(bucket, page)
@@ -124,6 +133,8 @@ def _remove_keys(
                 results = outcome.result or ()
                 for result in results:
                     tally.count(result.key, result.error)
+                    if result.error is None:
+                        removals.add(result, steps.write)
                 steps.advance(sum(result.error is None for result in results))
             if tally.gave_up:
                 break
