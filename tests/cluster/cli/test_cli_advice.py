@@ -5,6 +5,7 @@ from __future__ import annotations
 import shlex
 from pathlib import Path
 from typing import Any
+from unittest.mock import ANY
 
 import click
 import pytest
@@ -89,7 +90,7 @@ def test_abort_names_the_change(
     monkeypatch.setattr(Client, "ring", lambda client: ring)
     monkeypatch.setattr(Client, "abort_change", lambda client: answer)
     assert words in atoll("ring", "abort").err and words in atoll("ring", "abort", "--yes").out
-    assert atoll("ring", "abort", "--yes", "-o", "json").json == answer
+    assert atoll("ring", "abort", "--yes", "-o", "json").json == answer | {"cancelled": ANY}
 
 
 @pytest.mark.parametrize("name", root.COMMANDS)

@@ -6,7 +6,6 @@ from functools import partial
 
 import click
 
-from atoll.client.model import UsageInfo
 from tools.clikit.common_options import connects, lists
 from tools.clikit.output import Column, Row, emit, is_for_people, size_text
 from tools.clikit.session import connect, note
@@ -45,7 +44,8 @@ def usage(everybody: bool) -> None:
     for title, field in {"SAVED": "saved_bytes", **details}.items():
         if any(getattr(info, field) for info in infos):
             columns.append(Column(title, partial(_size, field), right=True))
-    rows = (info.to_json() | {field: getattr(info, field) for field in details.values()} for info in infos)
+    added = ("used", "old_bytes", "part_bytes")
+    rows = (info.to_json() | {field: getattr(info, field) for field in added} for info in infos)
     emit(rows, columns, lambda row: str(row["name"]))
     if not all(info.complete for info in infos):
         note("some peers are still counting after a start; ask again in a moment")
@@ -57,5 +57,4 @@ def _size(field: str, row: Row) -> str:
 
 def _used(row: Row) -> str:
     """The percentage used of the limit on bytes or on objects, whichever is higher."""
-    share = UsageInfo.from_json(row["kind"], row, complete=True).used
-    return "-" if share is None else f"{100 * share:.0f} %"
+    return "-" if row["used"] is None else f"{100 * row['used']:.0f} %"

@@ -110,8 +110,6 @@ def ring_show(partitions: bool) -> None:
             columns.append(Column("HOLDERS", lambda row: " ".join(peer or "-" for peer in row["holders"])))
         emit(rows, columns, lambda row: str(row["partition"]))
         return
-    held = [sum(row.count(i) for row in owners) for i in range(len(members))]
-    first = [sum(row[:1] == [i] for row in owners) for i in range(len(members))]
     lines = [
         ("epoch", epoch_text(answer.get("epoch"))),
         ("partitions", f"{len(owners)} (power {answer.get('partition_power')})"),
@@ -121,24 +119,37 @@ def ring_show(partitions: bool) -> None:
     ]
     if level := answer.get("upgrade_to"):
         lines.append(("upgrade", f"all peers read format level {level}"))
-    if current().output != "table":
-        emit_one(answer, epoch_text(answer.get("epoch")), lines)
-        return
-    emit_one(answer, "", lines)
-    seats = [sum(i in row for row in holders) for i in range(len(members))]
-    shares = seats if holders else held
-    numbers = {"PARTITIONS": held, "FIRST": first} | ({"SEATS": seats} if holders else {})
-    print_table(
-        [Column("MEMBER", str), *(Column(title, str, right=True) for title in (*numbers, "SHARE"))],
-        [
+    shares = _shares(members, owners, holders)
+    record = answer | {"partition_count": len(owners), "shares": shares}
+    emit_one(record, epoch_text(answer.get("epoch")), lines)
+    if current().output == "table":
+        counts = ("partitions", "first", "seats") if holders else ("partitions", "first")
+        print_table(
+            [Column("MEMBER", str), *(Column(name.upper(), str, right=True) for name in (*counts, "share"))],
             [
-                name,
-                *(str(values[i]) for values in numbers.values()),
-                share_text(shares[i] / (sum(shares) or 1)),
-            ]
-            for i, name in enumerate(members)
-        ],
-    )
+                [row["member"], *(str(row[name]) for name in counts), share_text(row["share"])]
+                for row in shares
+            ],
+        )
+
+
+def _shares(members: list[str], owners: list[list[int]], holders: list[list[int | None]]) -> list[Row]:
+    """How many partitions each member owns, owns first, and holds fragments of. With a code, its share is of the last."""
+    held = [sum(row.count(i) for row in owners) for i in range(len(members))]
+    first = [sum(row[:1] == [i] for row in owners) for i in range(len(members))]
+    seats = [sum(i in row for row in holders) for i in range(len(members))]
+    parts = seats if holders else held
+    total = sum(parts) or 1
+    return [
+        {
+            "member": name,
+            "partitions": held[i],
+            "first": first[i],
+            "seats": seats[i],
+            "share": parts[i] / total,
+        }
+        for i, name in enumerate(members)
+    ]
 
 
 @ring.command("lookup")
@@ -157,7 +168,7 @@ def ring_lookup(target: str) -> None:
         if key and lookup.get("coded") and current().output != "name":
             lookup |= _lookup_chunks(client, bucket, key)
     if current().output in ("json", "jsonl"):
-        emit_one(lookup, "", [])
+        emit_one({"bucket": bucket, "key": key or None} | lookup, "", [])
         return
     if current().output == "table":
         emit_one(lookup, "", [("key", target), ("partition", str(lookup.get("partition")))])
@@ -227,10 +238,10 @@ def ring_history() -> None:
         Column("EPOCH", epoch_text),
         Column("REPLICAS", lambda row: str(row["replicas"]), right=True),
         *[Column("CODE", lambda row: row.get("code", ""))] * any("code" in row for row in rows),
-        Column("CHANGED", changed),
+        Column("CHANGED", lambda row: row["changed"]),
         Column("MEMBERS", lambda row: " ".join(row["members"])),
     ]
-    emit(rows, columns, epoch_text)
+    emit((row | {"changed": changed(row)} for row in rows), columns, epoch_text)
 
 
 ring.add_command(ringchange.set_replicas)

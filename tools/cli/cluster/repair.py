@@ -78,11 +78,17 @@ def repair_status() -> int:
     """
     with connect() as client:
         answer = client.workers()
-        cluster = cast("Cluster", client.cluster().raw) if current().output == "table" else None
-    if summary := cluster and f"{redundancy(cluster)} {coding(cluster)}".strip():
+        if current().output == "name":
+            return _show(answer)
+        cluster = cast("Cluster", client.cluster().raw)
+    summary = f"{redundancy(cluster)} {coding(cluster)}".strip()
+    if current().output != "table":  # the JSON is a list of workers, so each has what concerns them all
+        overall = {"cluster": {"summary": summary, **_limit(answer)}}
+        return _show(answer | {"workers": [row | overall for row in answer.get("workers", [])]})
+    if summary:
         write(clean(summary))
         write("")
-    if cluster and answer.get("bytes_per_s"):
+    if answer.get("bytes_per_s"):
         write(clean(_limit_text(answer)))
         write("")
     return _show_active(answer) if is_for_people() else _show(answer)
@@ -99,6 +105,10 @@ def _show_active(answer: dict[str, Any]) -> int:
             f"Idle: {idle} of {counted(len(workers), 'worker')}. `atoll repair status | cat` lists them all."
         )
     return _note_failures(answer)
+
+
+def _limit(answer: dict[str, Any]) -> dict[str, Any]:
+    return {"bytes_per_s": answer.get("bytes_per_s") or 0, "unlimited": answer.get("unlimited", [])}
 
 
 def _limit_text(answer: dict[str, Any]) -> str:
@@ -261,7 +271,7 @@ def _limit_bandwidth(rate: str, worker: str, node: str | None) -> int:
     if current().output == "table":
         write(_limit_text(answer))
     else:
-        emit([{"bytes_per_s": bytes_per_s}], (), lambda row: str(row["bytes_per_s"]))
+        emit([_limit(answer) | {"bytes_per_s": bytes_per_s}], (), lambda row: str(row["bytes_per_s"]))
     return _note_failures(answer)
 
 

@@ -187,7 +187,8 @@ def abort() -> None:
         answer = client.abort_change()
     if answer["epoch"]["number"] != ring["epoch"]["number"] + 1:  # the ring has changed since it was read
         change = "the change that was under way; see `atoll ring history`"
-    emit_one(answer, str(answer.get("change")), [("cancelled", change), ("ring", "as before that change")])
+    lines = [("cancelled", change), ("ring", "as before that change")]
+    emit_one(answer | {"cancelled": change}, str(answer.get("change")), lines)
 
 
 def _describe_change(ring: Answer) -> str:

@@ -67,7 +67,8 @@ def status(watch: bool, interval: float, plain: bool) -> None:
 def _show(client: Client, plain: bool) -> None:
     info = client.cluster()
     if current().output != "table":
-        emit_one(info.raw, info.verdict, [])
+        workers = {"workers": client.workers().get("workers", [])} if plain else {}
+        emit_one({**info.raw, **workers}, info.verdict, [])
     elif plain:
         for line in (
             *text.everything(text.judged(info.raw)),

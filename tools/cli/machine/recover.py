@@ -83,7 +83,7 @@ def recover_export(data: tuple[Path, ...], keys: Path | None, out: Path) -> int:
         note(clean(problem))
     record = {
         "objects": written.objects, "bytes": written.bytes, "lost": written.lost, "problems": len(problems),
-        "encrypted": written.encrypted,
+        "encrypted": written.encrypted, "listed_in": str(out / LIST),
     }  # fmt: skip
     lines = [
         ("objects", str(written.objects)),
@@ -239,6 +239,7 @@ def _show(override: Override, done: bool) -> None:
     record: dict[str, Any] = {
         "generation": new.generation, "number": new.number, "survivors": survivors, "lost": lost,
         "partitions": override.total, "in_doubt": override.in_doubt, "gone": override.gone, "done": done,
+        "before": {"generation": old.generation, "number": old.number},
     }  # fmt: skip
     doubt = "partitions have lost most of their owners: the last writes there may be gone"
     lines = [
@@ -250,6 +251,7 @@ def _show(override: Override, done: bool) -> None:
     ]
     if old.code is not None:
         record["unreadable"] = override.unreadable
+        record["code"] = {"k": old.code.k, "width": old.code.width}
         short = (
             f"keep fewer than {old.code.k} of their {old.code.width} fragments: coded data in them is gone,"
             " unless the lost peers lack only their databases and join again"

@@ -259,6 +259,8 @@ class CheckCommand:
             "found": self._finding_count,
             "findings": self._findings,
             "doubts": caveats,
+            "limits": limits,
+            "target_at": self._source.target_at_us and exact_time(self._source.target_at_us),
         }
         read = f"{self._read_keys:,} read{'' if self._finding_count else ' and verified'} ({size_text(self._read_bytes)})"
         result = "no damaged version, but not all is proven" if caveats else "nothing wrong"

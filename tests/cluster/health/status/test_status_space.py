@@ -84,9 +84,7 @@ def test_each_row_follows_what_clients_do(tmp_path: Path, atoll: Atoll, in_termi
         assert "unfinished" in (shown := in_terminal("du", "box/d")) and TITLE not in shown
         assert re.search(r"UNFINISHED\n.*box .* 2.0 MiB\n", in_terminal("usage"), re.DOTALL)
         assert len(atoll("du").lines) == len(json.loads(in_terminal("du", "-o", "json"))) == 1
-        assert "UNFINISHED" not in atoll("usage").out and "part_bytes" not in in_terminal(
-            "usage", "-o", "json"
-        )
+        assert "UNFINISHED" not in atoll("usage").out and "part_bytes" in atoll("usage", "-o", "json").out
 
         follow(world, atoll, "unfinished", BUCKET="box")
         expect(world, unfinished=0, redundancy=12 * MIB, deleted=6 * MIB)
