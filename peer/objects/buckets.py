@@ -68,6 +68,8 @@ TENANT_SHARDS = 64
 RIGHTS = "rights"
 """The optional field of a bucket's record that names its rights (`peer.objects.rights`)."""
 
+OTHER_TENANT = "the sender is in another tenant than the bucket"
+
 
 class BucketChanged(Unavailable):
     """The bucket's record has changed since the request read it. The request has changed nothing."""
@@ -153,7 +155,7 @@ class Buckets:
             if (bucket := await self._read(name)) is None:
                 self.forget(name)
             if bucket is not None and tenant not in (None, bucket.tenant):
-                bucket = None
+                raise of_other_tenant(name)
             if bucket is not None and bucket.state == DELETING:
                 bucket = await self._resume_deletion(bucket)
             if bucket is None:
@@ -559,6 +561,13 @@ def rights_id(bucket: Bucket) -> str:
 
 def no_such_bucket(name: str) -> NotFound:
     return NotFound(f"bucket {name!r} does not exist; check its name, or create it", code="NoSuchBucket")
+
+
+def of_other_tenant(name: str) -> NotFound:
+    """The error for a missing bucket, with a cause that only the access log shows."""
+    error = no_such_bucket(name)
+    error.add_note(f"{OTHER_TENANT}, and so the bucket is shown to it as missing")
+    return error
 
 
 def _tenant() -> bytes | None:

@@ -27,6 +27,7 @@ ADD_REF, STORE_CHUNK, ADD_REFS = 30, 31, 32
 ADD_FRAGMENT_REFS, LOCATE, CODED, CONFIRM, READ_RANGE = 33, 34, 35, 36, 37
 WAKE = 38
 INFO, WORKERS, LOG, HOLDS, HISTORY, METRICS = 40, 41, 42, 43, 44, 45
+TRACE = 94
 RATE = 48
 CLOCK = 49
 COPY_DIGESTS, COPY_LEAVES, COPY_LIST, COPY_FETCH, COPY_MARKS = 50, 51, 52, 53, 54
@@ -749,6 +750,26 @@ class Log(Request[Items[Array]], code=LOG):
     boot: f.Count
     number: f.Count
     limit: f.Count
+
+
+class TraceOk(Record, code=OK):
+    series: str
+    newest: int
+    dropped: int
+    lines: Sequence[bytes]
+
+
+class Trace(Request[TraceOk], code=TRACE, grows=True):
+    """Asks for the lines of the access log after line `number` of `series` (`peer.gateway.http.trace`). An empty
+    `series` starts a trace, and an empty filter matches all lines."""
+
+    refusals: f.Flag
+    series: Annotated[str, f.text]
+    number: f.Count
+    limit: f.Limit
+    bucket: Annotated[str, f.text]
+    user: Annotated[str, f.text]
+    key: Annotated[str, f.text]
 
 
 class History(Request[Items[Array]], code=HISTORY, grows=True):

@@ -24,6 +24,7 @@ from peer.gateway.api.operators.health import minio_status
 from peer.gateway.api.server import ApiServer
 from peer.gateway.console.lab import Lab
 from peer.gateway.console.previews.service import Previews
+from peer.gateway.http.accesslog import ACCESS_LOG
 from peer.gateway.http.accounting import AllPorts, Requests
 from peer.gateway.http.proxies import Proxies
 from peer.gateway.http.sharing import Seat, SharedPort
@@ -60,6 +61,7 @@ from peer.replication import meta
 from peer.replication.agreement.epochs import stored_in
 from peer.replication.healing.service import HealingOptions
 from peer.replication.healing.storage import Storage
+from peer.replication.messages import Trace
 from peer.runtime import older_database, rejoin, tls_options
 from peer.runtime.bulkservice import BulkService
 from peer.runtime.census import Census
@@ -355,6 +357,7 @@ class Assembly:
         self.cluster.polls.counters = partial(counters, self.sources)
         self.workers = WorkersView(self.replica, self.healing.workers, self.cluster, self.healing.rate_limit)
         self.cluster_journal = ClusterJournal(self.replica, self.journal, self.cluster.is_living)
+        self.replica.serve(Trace, ACCESS_LOG.recorder.on_trace, votes=False)
         self.history = History(self.replica, self.cluster)
         self.events = Events(self.cluster, self.workers, self.cluster_journal, self.history)
         self.health_journal = HealthJournal(self.replica, self.cluster, self.journal)

@@ -427,9 +427,14 @@ def calls_in(source: str) -> set[str]:
 
 
 def test_handlers_parse_json_only_through_the_strict_reader() -> None:
-    """Goal: no request bypasses `atoll.base.documents`. The two exceptions parse what Atoll has written."""
+    """Goal: no request bypasses `atoll.base.documents`. The exceptions parse what Atoll has written."""
     parser = r"json\.(loads?|decode|Decoder|JSONDecoder)\b|request\.json\(|from (msgspec\.)?json import"
-    files = users_of(parser, besides=("gateway/api/description.py", "gateway/s3/subresources/lifecycle.py"))
+    own = (
+        "gateway/api/description.py",
+        "gateway/api/operators/trace.py",
+        "gateway/s3/subresources/lifecycle.py",
+    )
+    files = users_of(parser, besides=own)
     assert_none(
         file
         for file in files

@@ -40,6 +40,7 @@ COMMANDS: dict[str, str] = {
     "status": "tools.cli.cluster.status:status",
     "health": "tools.cli.cluster.status:health",
     "events": "tools.cli.cluster.events:events",
+    "trace": "tools.cli.cluster.trace:trace",
     "top": "tools.cli.cluster.top:top",
     "mb": "tools.cli.data.buckets:mb",
     "rb": "tools.cli.data.buckets:rb",
@@ -381,6 +382,7 @@ def cli() -> None:
       setup, serve               Make this machine a server; run one by hand
       status, health, doctor     Is it healthy? If not, why, and what to do
       top, events                Watch the cluster live
+      trace                      Watch requests live; see why a program is refused
       backup                     Back up and restore
       node, ring, cluster        Manage disks, machines and redundancy
       repair, encryption         Scrub and healing; encryption at rest

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any
 from urllib.parse import quote
 
@@ -14,7 +15,7 @@ from atoll.client.protocol.calls import Call, Headers, Steps, directly, given, h
 from atoll.client.protocol.core import SIDE_PATIENCE_S, Core
 from atoll.client.protocol.peers import normal_url
 from atoll.client.protocol.wire import Repeat, Request, parse_json
-from atoll.errors import AtollError, Denied, Invalid
+from atoll.errors import AtollError, Denied, Invalid, NotFound
 
 
 class ClusterOperations:
@@ -171,6 +172,28 @@ class ClusterOperations:
         """Return the newest `limit` journal entries (1 to 1000) of the peers that answer. `events` holds them, oldest
         first. `failed` names the peers whose entries are missing. Only operators see entries about mails."""
         return read(f"/v1/cluster/log?limit={limit}", "log", dict[str, Any])
+
+    @Operation
+    def trace(
+        self, *, errors: bool = False, bucket: str = "", user: str = "", key: str = "", after: str = ""
+    ) -> Steps[dict[str, Any]]:
+        """Return the requests that all peers have answered since the previous call, in the JSON of the API. For operators.
+
+        Call it a few times a second, and pass the result's `next` as `after`. `errors` selects the refusals, beginning
+        with the latest ones. `key` is an access key. Raises NotFound if the peers' version cannot trace.
+        """
+        body = {"errors": errors, "bucket": bucket, "user": user, "key": key, "after": after}
+        call = send("POST", "/v1/trace", "trace", body, dict[str, Any], Repeat.FREELY)
+        for peer in (None, *self._core.book.urls()):  # during an upgrade, only some peers have the route
+            try:
+                page: dict[str, Any] = yield replace(call, request=replace(call.request, peer=peer))
+            except NotFound:
+                continue
+            return page
+        raise NotFound(
+            "the peer's version cannot trace; upgrade it to 0.37, or give the endpoint of an upgraded peer",
+            code="NoSuchPath",
+        )
 
     @Operation
     def history(self) -> Call[dict[str, Any]]:

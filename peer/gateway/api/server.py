@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from aiohttp import hdrs, web
 
-from atoll.errors import AtollError, Invalid, Unavailable
+from atoll.errors import AtollError, Denied, Invalid, Unavailable
 from peer.gateway.api.accounts.console import SIGNED, check_origin, is_page, serve_page, serve_signed
 from peer.gateway.api.browsers import refuse_foreign_basic
 from peer.gateway.api.context import VIEW, ApiContext, Call
@@ -112,6 +112,11 @@ class ApiServer(Server[ApiContext]):
             raise wrong_port_error(call)
         try:
             return await credentials.check(authorization)
+        except Denied as error:
+            call.claimed_key = credentials.known_key_in(authorization)
+            if call.claimed_key:
+                error.add_note("the secret key is wrong")
+            raise
         except Unavailable:
             view = headers.get(VIEW)
             if view is None or not is_view(call, path):

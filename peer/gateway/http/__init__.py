@@ -23,5 +23,6 @@ ranges        the Range header
 errors        errors specific to HTTP
 accounting    counts requests and their outcomes
 accesslog     a line of JSON for each request
+trace         the latest of those lines, in memory
 trial         a self-test of the installed aiohttp
 """

@@ -1,5 +1,7 @@
 """The access log: a line of JSON for each request that any `Server` answers, and one for each key of a request for many.
 
+The lines go to a file, if there is one, and to the memory that `atoll trace` reads (`trace`).
+
 ACCESSLOG-1  A line has no raw path, query, header or body, and only the ids of keys that exist. An error's text may repeat
     what the client sent, so only that of Denied is logged whole (`_cause`).
 """
@@ -11,6 +13,7 @@ import os
 import re
 from datetime import UTC, datetime
 from itertools import zip_longest
+from typing import cast
 
 import msgspec
 from aiohttp import web
@@ -18,8 +21,9 @@ from aiohttp import web
 from atoll.errors import AtollError, Denied, StartupError
 from peer.base.linewriter import MAX_LINE_BYTES, STDOUT, LineWriter
 from peer.base.logs import PEER
-from peer.gateway.http.accounting import OTHER, STREAMED_BYTES
+from peer.gateway.http.accounting import MIN_ERROR_STATUS, OTHER, STREAMED_BYTES
 from peer.gateway.http.context import Call, Context, Subject
+from peer.gateway.http.trace import Recorder, is_refusal
 from peer.identity.access.actions import Action
 from peer.identity.accounts.principal import ANONYMOUS, Principal
 from peer.objects.callers import ADDRESS
@@ -31,23 +35,40 @@ _SIGNED_QUERY = re.compile(r"(?is)((?:signature|signed|security-token|customer-k
 """The secrets of a signed URL. They become part of a name if a program encodes the URL once more."""
 _API_PATH_ROOTS = ("s", "v1")
 """First segments of API paths. The S3 port would log the rest as a key, but it may be a share link's token."""
+_CAUSES = {
+    "InvalidAccessKeyId": "the access key is unknown: it is mistyped, revoked or expired, or its user is disabled",
+    "SignatureDoesNotMatch": "the secret key is wrong, or a proxy has changed the host, path or headers that were signed",
+}
+"""Replaces the messages that Amazon prescribes."""
 
 
 class AccessLog:
-    """The log of this process; off while `writer` is None."""
+    """The log of this process. It has no file while `writer` is None."""
 
-    writer: LineWriter | None = None
+    def __init__(self) -> None:
+        self.writer: LineWriter | None = None
+        self.recorder = Recorder(self._set_min_status)
+        self.min_status = MIN_ERROR_STATUS
+        """Nobody wants the line of a request with a lower status."""
+
+    def _set_min_status(self) -> None:
+        self.min_status = 0 if self.writer is not None or self.recorder.is_watched else MIN_ERROR_STATUS
+
+    def _wants(self, status: int, error: BaseException | None, operation: str = "") -> bool:
+        return not self.min_status or is_refusal(status, getattr(error, "code", ""), operation)
 
     def open(self, path: str) -> None:
         try:
             self.writer = LineWriter(path, lambda count: _line(_stamp() | {"dropped": count}))
         except OSError as error:
             raise _unwritable(path, error.strerror) from error
+        self._set_min_status()
 
     def close(self) -> None:
         if self.writer is not None:
             self.writer.close()
             self.writer = None
+            self._set_min_status()
 
     def request(
         self, call: Call[Context], response: web.StreamResponse | None, status: int, took_s: float
@@ -60,6 +81,8 @@ class AccessLog:
                 self.item(call, subject, result.status, result)
             else:
                 self.item(call, subject, 204)
+        if not self._wants(status, call.error, call.operation):
+            return
         request, fields = call.request, _fields(call, _subject(call), status, call.error)
         if call.source is not None:
             bucket, key, version = call.source
@@ -76,14 +99,14 @@ class AccessLog:
         self, call: Call[Context], subject: Subject, status: int, error: BaseException | None = None, **more: object
     ) -> None:  # fmt: skip
         """Log one key of a request for many keys. `more` has fields to add or to replace."""
-        if self.writer is not None:
+        if self._wants(status, error):
             self._add(_fields(call, subject, status, error) | more | {"item": True})
 
     def moved(
         self, request_id: str, sender: Principal, source: Subject, target: Subject, error: AtollError | None
     ) -> None:
         """Log one file of a move, which outlives its request."""
-        if self.writer is not None:
+        if self._wants(200 if error is None else error.status, error):
             fields = _stamp()
             fields.update(request_id=request_id, api="api", user=sender.name, key_id=sender.access_key)
             fields.update(
@@ -101,8 +124,11 @@ class AccessLog:
         self._add(_stamp() | sender | {"operation": OTHER, "status": status, "error": code, "cause": code})
 
     def _add(self, fields: Fields) -> None:
+        line = _line(fields)
         if self.writer is not None:
-            self.writer.add(_line(fields))
+            self.writer.add(line)
+        status, code = cast(int, fields["status"]), str(fields.get("error", ""))
+        self.recorder.add(fields, line, refused=is_refusal(status, code, str(fields["operation"])))
 
 
 ACCESS_LOG = AccessLog()
@@ -162,6 +188,8 @@ def _fields(call: Call[Context], subject: Subject, status: int, error: BaseExcep
         fields.update(error=AtollError.code, cause=type(error).__name__)
     if error is not None and sender is ANONYMOUS:
         _omit_signatures(fields, "bucket", "key", "version", "cause")
+        if call.claimed_key and (holder := call.context.accounts.credentials.known(call.claimed_key)):
+            fields["key_user"] = holder.principal.name
     return fields
 
 
@@ -182,6 +210,8 @@ def _cause(error: AtollError, bucket: str) -> str:
         return "; ".join(notes)
     if isinstance(error, Denied):
         return str(error)
+    if error.code in _CAUSES:
+        return _CAUSES[error.code]
     if bucket or error.status >= 500:  # other requests carry passwords and tokens in many places
         return _CLIENT_TEXT.sub("...", str(error).replace(f"bucket {bucket!r}", "the bucket"))
     return error.code

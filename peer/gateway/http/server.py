@@ -245,7 +245,7 @@ class Server[ContextT: Context](ABC):
                 del call.permit  # break the reference cycle: collecting it costs small requests 2 %
             took_s = perf_counter() - began_s
             requests.end(call.operation, code, took_s)
-            if ACCESS_LOG.writer is not None:
+            if code >= ACCESS_LOG.min_status or call.deleted:  # a bulk deletion refuses keys with 200
                 ACCESS_LOG.request(call, response, code, took_s)
             call.error = None  # its traceback refers to the call
             if PEER.debugs:

@@ -36,7 +36,7 @@ from peer.identity.access.share_ids import ShareIds
 from peer.identity.access.shares import LISTING, WRITING, Share, SharesOf
 from peer.identity.accounts.principal import ANONYMOUS, READ, WRITE, Principal
 from peer.objects import fields
-from peer.objects.buckets import BucketChanged, BucketClosed, no_such_bucket, rights_id
+from peer.objects.buckets import BucketChanged, BucketClosed, no_such_bucket, of_other_tenant, rights_id
 from peer.objects.callers import CALLER, JUDGED, PAYER, Judged, acting_for, as_system
 from peer.objects.conditions import Conditions
 from peer.objects.deletions import Deletion, Deletions
@@ -324,7 +324,7 @@ class Gate:
                 cached = False
         found = await self.look(bucket, cached=cached)
         if found[0].tenant != principal.caller.tenant and not await self._shares(principal, found[0], facts):
-            raise no_such_bucket(bucket)
+            raise of_other_tenant(bucket)
         return found
 
     def cached(self, bucket: str) -> Bucket | None:

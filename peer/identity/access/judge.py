@@ -43,6 +43,7 @@ from peer.identity.access.rules import (
 from peer.identity.access.shares import READING, FindShares, Share
 from peer.identity.accounts.principal import ANONYMOUS, ROOT
 from peer.objects import fields
+from peer.objects.buckets import OTHER_TENANT
 from peer.objects.callers import as_system
 from peer.objects.heads import ACL, INLINE, NEVER, NULL, Bucket, Head
 from peer.objects.multipart.parts import UploadRecord
@@ -155,7 +156,10 @@ class Judge:
             return ""
         if not self._admits_other_tenants():
             return f"{RESTRICT} {of} shuts out all but its tenant"
-        return f"no policy, ACL or share {of} allows {ask.action.policy_name(ask.version)} to this sender outside its tenant"
+        return (
+            f"{'the request has no credentials' if ask.principal is ANONYMOUS else OTHER_TENANT}, and no policy, ACL or"
+            f" share {of} allows it {ask.action.policy_name(ask.version)}"
+        )
 
     async def may_list(self, ask: Ask) -> bool:
         """Whether the sender may list the key that it asks for, and so learn that it is missing (ACCESS-1)."""

@@ -153,6 +153,11 @@ class Credentials:
             raise _invalid_credentials(access_key)
         return holder.principal
 
+    def known_key_in(self, header: str | None) -> str:
+        """The access key in an Authorization header if it is `known`, whatever the secret; else ""."""
+        access_key = _credentials_in(header or "").partition(b":")[0].decode("utf-8", "replace")
+        return access_key if self.known(access_key) is not None else ""
+
     # --- access keys, also for signatures of S3
 
     def known(self, access_key: str) -> Holder | None:

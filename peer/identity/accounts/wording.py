@@ -75,6 +75,7 @@ PHRASES: Final = {
     "cluster.resume": "resume {}",
     "cluster.start": "start {}",
     "cluster.throttle": "throttle {}",
+    "trace.start": "begin to trace {}",
     "dev.break": "ask for a failure of {}",
     "dev.add": "add a peer",
     "dev.start": "bring back {}",

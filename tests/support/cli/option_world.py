@@ -118,6 +118,7 @@ HANDED_TO: dict[str, dict[str, Any]] = {
     "top": {"tui.source.Live": None, "tui.source.Recorded": None, "_run": Stopped},
     "status": {"tools.cli.cluster.watch.Changes": SimpleNamespace(apply=lambda *_: [], tick=lambda _: [])},
     "events": {"asyncio.timeout": nullcontext()},
+    "trace": {"time.sleep": Stopped},
     "import": {
         "tools.importing.plan.buckets_of": ["box"],
         "tools.importing.plan.need_another": None, "tools.importing.plan.plan": [PLAN], "time.sleep": Stopped,
@@ -363,6 +364,9 @@ def _answer(path: str, body: bytes | None) -> dict[str, Any]:
         return BACKUP | {"backups": [BACKUP]}
     if route.startswith("/v1/groups/"):
         return RECORD | {"members": []}
+    if last == "trace":
+        line = {"time": LONG_AGO, "peer": "peer-1", "request_id": "1", "status": 200}
+        return {"requests": [line], "dropped": 0, "interrupted": [], "failed": [], "next": "1"}
     if last == "moves":
         return {"shares": []}
     if last == "views":

@@ -51,7 +51,7 @@ LINES = {
     "completion": "bash", "sim registers": " | --story", "sim objects": " | --story", "sim versions": " | --story",
     "sim backup": " | --story",
     "sim founding": " | --story", "login": "ann | --sso", "logout": "--profile in", "audit": " | --since 30d",
-    "key root": "! | --replace | --off", "recover root": "--data tree",
+    "trace": " | --errors", "key root": "! | --replace | --off", "recover root": "--data tree",
     "backup restore": "--from /disk | box --from /disk",
     "backup ls": "--from /disk | box --from /disk",
     "backup get": "box/a out --from /disk",
@@ -77,7 +77,7 @@ VALUES = {
     "setup --tls-cert": "both.pem --tls-key both.pem",
     "setup --tls-key": "both.pem --tls-cert both.pem",
     **{f"--{whose}-ca-file": "both.pem" for whose in ("from", "to", "backup", "provider")},
-    "--policy-file": "rules.json", "--rule": "group=a",
+    "trace --for": "0", "--policy-file": "rules.json", "--rule": "group=a",
     "--at": "2020-03-03", "--target-at": "2020-03-03", "--share": "10%", "rewind --to": "2020-03-03",
     **{f"{name} --limit": "1MB" for name in ("put", "get", "cp", "sync")},
 }  # fmt: skip

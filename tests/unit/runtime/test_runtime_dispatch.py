@@ -113,6 +113,7 @@ VALID: dict[int, list[Any]] = {
     m.RATE: [0, 1, 1_000_000],
     m.HOLDS: [0, [NAME]],
     m.LOG: [0, 0, 0, 10],
+    m.TRACE: [0, True, "0a1b2c3d", 7, 100, "photos", "ann", ""],
     m.HISTORY: [0, 178_000_000],
 }
 """The fields of every operation, as the released version sends them."""

@@ -12,5 +12,6 @@ encryption  /v1/cluster/encryption
 restore     /v1/restore
 targets     /v1/targets: webhooks that buckets may notify
 audit       /v1/audit
+trace       /v1/trace
 dev         /v1/dev: fault injection
 """

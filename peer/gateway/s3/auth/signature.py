@@ -315,7 +315,8 @@ def _verify_v4_header(
     headers = signed.headers
     date, sent_s = _date_of(headers.get(_AMZ_DATE) or headers.get("Date") or "")
     if abs(now - sent_s) > MAX_SKEW_S:
-        raise _skewed(date, now)
+        secret_of(claim.access_key)  # so that the access log names the key
+        raise _skewed(date, sent_s, now)
     if date[:8] != claim.day:
         raise _day_mismatch(claim, date, "AuthorizationHeaderMalformed")
     payload = sha256 or headers.get(_CONTENT_SHA256)
@@ -521,7 +522,8 @@ def _verify_v2_header(
     if sent_s < 0:
         raise _no_date()
     if abs(now - sent_s) > MAX_SKEW_S:
-        raise _skewed(date, now)
+        secret_of(access_key)  # so that the access log names the key
+        raise _skewed(date, sent_s, now)
     _check_v2_signature(signed, access_key, signature, secret_of, plain_date, host_bucket)
     return Signed(access_key, _payload(headers, headers.get(_CONTENT_SHA256, "")), False, headers, V2)
 
@@ -699,13 +701,16 @@ def _no_date() -> S3Error:
     return S3Error("AccessDenied", "AWS authentication requires a valid Date or x-amz-date header")
 
 
-def _skewed(date: str, now: float) -> S3Error:
-    return S3Error(
+def _skewed(date: str, sent_s: float, now: float) -> S3Error:
+    error = S3Error(
         "RequestTimeTooSkewed",
         RequestTime=date,
         ServerTime=_iso(now),
         MaxAllowedSkewMilliseconds=MAX_SKEW_S * 1000,
     )
+    side = "ahead of" if sent_s > now else "behind"
+    error.add_note(f"the client's clock is {abs(now - sent_s) / 60:,.0f} minutes {side} the cluster's")
+    return error
 
 
 def _expired(expired_at: float, now: float) -> S3Error:

@@ -75,6 +75,13 @@ def test_every_peer_serves_the_document_unchanged(cluster: ClusterWorld) -> None
         check(answer, "GET", "/openapi.json")
 
 
+def test_a_trace_matches_its_schema(cluster: ClusterWorld) -> None:
+    assert cluster.call("GET", "/v1/users", authorised=False).status == 401
+    answer = cluster.call("POST", "/v1/trace", b'{"errors": true}')
+    assert answer.json["requests"]
+    check(answer, "POST", "/v1/trace")
+
+
 def test_health_and_cluster_answers_match_their_schemas(cluster: ClusterWorld, bucket: str) -> None:
     """Goal: every peer's answers about health and the cluster match their schemas."""
     assert cluster.call("PUT", f"/v1/buckets/{bucket}/objects/k", os.urandom(100_000)).status == 200

@@ -101,7 +101,7 @@ TABLE: dict[str, tuple[Try, ...]] = {
         (
             *("GET /metrics", "GET /v1/events", "GET /v1/cluster", "GET /v1/cluster/nodes"),
             *("GET /v1/cluster/nodes/{node}", "GET /v1/cluster/ring", "GET /v1/cluster/views", "GET /v1/cluster/log"),
-            "GET /v1/cluster/history",
+            *("GET /v1/cluster/history", "POST /v1/trace"),
             *("GET /v1/cluster/encryption", "POST /v1/cluster/encryption", "POST /v1/cluster/encryption/rotate"),
             "POST /v1/cluster/key/rotate",
             *("GET /v1/cluster/epochs", "GET /v1/cluster/workers", "POST /v1/cluster/workers/{worker}/{verb}"),
