@@ -5,15 +5,17 @@ from __future__ import annotations
 
 import logging
 import os
+import shlex
 import sys
 from functools import partial
 
+from atoll.base.addresses import address_text, is_loopback
 from atoll.errors import StartupError
 from peer.base.rootkey import ROOT_OFF
 from peer.base.system import exists
 from peer.runtime import advertise, founding, masterkeys
 from peer.runtime.local_keys import KEY_FILE_ENTRY
-from peer.runtime.settings import PEER_FILE, PeerConfig
+from peer.runtime.settings import DEFAULT_PORT, PEER_FILE, PeerConfig
 from peer.services.clusterkey import sealed
 from peer.services.clusterkey.sealed import Keyring
 from peer.storage.datadir import CLUSTER_FILE, KEY_BYTES, KEY_FILE, ROOT_FILE, DataDir, read_cluster_keys
@@ -88,6 +90,38 @@ def write_files(
         )
     follow_root_key(directory, epoch, key)
     write_options(directory, config, me, key)
+
+
+def next_steps(config: PeerConfig, cluster_id: str) -> str:
+    """What the founder of a cluster does next, as commands for a shell."""
+    host, data = config.advertised_host, config.data.absolute()
+    seed = address_text(host, config.peer_port)
+    api = f"{'https' if config.serves_tls else 'http'}://{address_text(host, config.api_port)}"
+    name = f"cluster-{cluster_id[:6]}"  # a fixed name could replace the profile of another cluster
+    profile = ["atoll", "profile", "add", name, "--default", "--endpoint", api]
+    profile += ["--credentials-file", str(data / ROOT_FILE)]
+    if is_loopback(host):
+        where = "on this machine"
+        port = config.s3_port + 10 if config.s3_port < 65500 else DEFAULT_PORT
+        own = ["--data", f"{data}-2", "--port", str(port), "--cluster-key-file", str(data / KEY_FILE)]
+    else:
+        where = f"on another machine, with its address as HOST and a copy of {data / KEY_FILE} as FILE"
+        own = ["--data", "DIR", "--host", "HOST", "--cluster-key-file", "FILE"]
+    if config.tls_cert:
+        own += ["--tls-cert", "CERT", "--tls-key", "KEY"]
+    elif config.tls:
+        own += ["--tls", "auto"]
+    elif config.insecure:
+        own += ["--insecure"]
+    if config.encryption_key_file:
+        own += ["--encryption-key-file", str(config.encryption_key_file.absolute())]
+    elif config.encryption_key_command:
+        own += ["--encryption-key-command", "COMMAND"]
+    return (
+        f"  seed        {seed}\n"
+        f"next, in another terminal, let the commands use this cluster:\n  {shlex.join(profile)}\n"
+        f"add a peer {where}:\n  {shlex.join(['atoll', 'peer', '--join', seed, *own])}"
+    )
 
 
 def write_root_key(directory: DataDir, epoch: Epoch, key: bytes | None) -> None:

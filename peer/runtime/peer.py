@@ -34,7 +34,7 @@ from peer.runtime.chunk_trial import try_chunks
 from peer.runtime.drain import close_ports, drain, drain_before_removal
 from peer.runtime.duplicate import Search
 from peer.runtime.housekeeping import do_housekeeping
-from peer.runtime.identity_files import write_files, write_root_key
+from peer.runtime.identity_files import next_steps, write_files, write_root_key
 from peer.runtime.recovery.override import given_up
 from peer.runtime.resignation import Resignation
 from peer.runtime.segment_check import in_thread, open_segments
@@ -173,7 +173,10 @@ class Peer:
         if error := parts.cluster_keys.missing():
             raise error
         opened, key = self._replica.open_root(self._replica.epoch), parts.cluster_keys.sealing_key
+        has_founded = config.found and not is_initialised(config.data)
         write_files(self._directory, config, self.me, opened, key)
+        if has_founded and parts.api_port is None:  # `atoll serve` gives its own advice
+            print(next_steps(config, opened.cluster_id), flush=True)
         if parts.api_port is not None and self._directory.read_json(ROOT_FILE) is None:
             write_root_key(self._directory, opened, key)  # every disk of `atoll serve` has it
         parts.keys.check_own_copy(OwnRows(self._replica, parts.rows))

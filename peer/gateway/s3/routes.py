@@ -241,6 +241,16 @@ def query_of(method: str, raw: str) -> dict[str, str]:
     return parse_query(raw)
 
 
+def refuse_listening(method: str, raw_query: str) -> None:
+    """Raise S3Error for MinIO's request for a stream of events. This comes before the check of the signature, because
+    `mc watch` repeats `events` and signs the values unsorted. Its user would be told to check the keys."""
+    if method == "GET" and any(part.startswith("events=") for part in raw_query.split("&")):
+        raise S3Error(
+            "NotImplemented",
+            "Atoll does not support `mc watch`. To send a bucket's changes to a webhook, use `atoll bucket notify`.",
+        )
+
+
 def _is_binding(parameter: str) -> bool:
     """Whether even a read must obey or refuse this parameter."""
     return parameter in SELECTORS or parameter[:6].lower() == "x-amz-"

@@ -23,7 +23,7 @@ from peer.gateway.s3.context import S3Call, S3Context
 from peer.gateway.s3.errors import REQUEST_ID, S3Error, error_response, locate
 from peer.gateway.s3.headers import sift_headers, write_conditions
 from peer.gateway.s3.objects import OVERRIDES
-from peer.gateway.s3.routes import TAKEN, Operation, operation_of, query_of
+from peer.gateway.s3.routes import TAKEN, Operation, operation_of, query_of, refuse_listening
 from peer.gateway.s3.subresources import cors
 from peer.identity.access.restarts import restarting
 from peer.objects.buckets import BucketChanged
@@ -74,6 +74,8 @@ class S3Server(Server[S3Context]):
                 call.extra_headers |= await cors.headers_for(
                     context, call.bucket, request.headers, call.method
                 )
+        if "events=" in query and not key:
+            refuse_listening(call.method, query)
         call.arrived_s = call.arrived_s or context.replica.env.wall_us() / SECOND_US
         try:
             call.signed = await identify_sender(

@@ -376,7 +376,8 @@ def test_repair_shows_and_commands_workers_and_names_unreachable_peers(
     assert atoll("repair", "status", "-o", "name").lines[0] == "peer-1/anti-entropy"
     paused = atoll("repair", "pause", "anti-entropy", "--node", "peer-2", "-o", "jsonl")
     assert (paused.code, len(paused.lines)) == (0, 1) and '"paused"' in paused.out
-    assert atoll("repair", "resume").out.count("idle") == 3
+    assert len(atoll("repair", "resume").lines) == len(atoll("repair", "resume", "anti-entropy").lines) == 1
+    assert atoll("repair", "status").out.count("idle") == 3
     assert atoll("repair", "throttle", "anti-entropy", "50").out.count(" 50 ") == 3
     assert atoll("repair", "throttle", "anti-entropy", "-1").code == 2
     for wrong in ("1Mb", "100", "scrub", "scrub 1MB", "1MB --node peer-1", "all 1B", "all nan"):

@@ -37,7 +37,7 @@ def test_idle_workers_are_only_counted(atoll: Atoll, monkeypatch: pytest.MonkeyP
     assert [name for name in differences if name not in shown] == ["sweep"]
     assert "Idle: 1 of 5 workers" in shown and "OLDEST" not in shown
     assert atoll("repair", "resume", on_terminal=True).lines[0].startswith("Told 5 workers to resume.")
-    for verb in ("status", "resume"):
+    for verb in ("status", "pause"):
         piped = atoll("repair", verb).out
         assert "sweep" in piped and "OLDEST" in piped and "Idle" not in piped
     assert len(atoll("repair", "status", "-o", "json", on_terminal=True).json) == 5

@@ -278,7 +278,8 @@ def _limit_bandwidth(rate: str, worker: str, node: str | None) -> int:
 def _command(verb: str, worker: str, node: str | None, per_second: float | None = None) -> int:
     with connect() as client:
         answer = client.command_workers(verb, worker, node=node, per_second=per_second)
-    if worker == "all" and verb != "throttle" and is_for_people():
+    is_brief = worker == "all" and verb != "throttle" and is_for_people()
+    if is_brief or (verb == "resume" and current().output == "table"):
         workers = counted(len(answer.get("workers", [])), "worker")
         write(f"Told {workers} to {verb}. `atoll repair status` shows what they do.")
         return _note_failures(answer)

@@ -101,6 +101,7 @@ def test_a_read_ignores_headers_that_cannot_change_its_answer(port: SimS3, name:
         ("GET", "/box/a?torrent&v=3", {}, 501),
         ("GET", "/box/a?x-amz-expected-bucket-owner=other", {}, 501),
         ("GET", "/box?events=s3:ObjectCreated:*", {}, 501),
+        ("GET", "/box/?events=s3:ObjectRemoved:*&events=s3:ObjectAccessed:*&ping=10", {}, 501),  # `mc watch`
     ],
 )
 def test_a_mistake_is_a_4xx_and_a_missing_feature_a_501(
