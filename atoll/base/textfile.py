@@ -1,8 +1,10 @@
-"""Reads text files that people write: options, profiles, keys. They must be in UTF-8."""
+"""Reads and replaces text files that people write: options, profiles, keys. They must be in UTF-8."""
 
 from __future__ import annotations
 
+import os
 import re
+from contextlib import suppress
 from pathlib import Path
 
 from atoll.errors import Invalid
@@ -22,6 +24,23 @@ def read_bytes(path: Path) -> bytes:
     if len(content) > MAX_BYTES:
         raise Invalid(f"{path} is too large; it may have {MAX_BYTES >> 20} MiB")
     return content
+
+
+def replace_privately(path: Path, content: bytes) -> None:
+    """Replace a file atomically, with mode 0600. The content is synced to disk; the rename is not."""
+    import tempfile  # slow to import, and most commands write nothing
+
+    handle, part = tempfile.mkstemp(prefix=".config-", dir=path.parent)  # 0600 from its creation
+    try:
+        with os.fdopen(handle, "wb") as file:
+            file.write(content)
+            file.flush()
+            os.fsync(file.fileno())
+        Path(part).replace(path)
+    except BaseException:
+        with suppress(OSError):
+            Path(part).unlink()
+        raise
 
 
 def text_of(content: bytes, name: str, *, errors: str = "strict") -> str:

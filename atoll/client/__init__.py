@@ -3,13 +3,15 @@
     from atoll import Client          # blocking, thread-safe
     from atoll import AsyncClient     # for asyncio
 
-Both have the same methods (AsyncClient also follows events). They learn the addresses of all peers, spread requests over
-them, go on at another peer when one dies, and verify uploads and downloads.
+Both have the same methods (AsyncClient also follows events, and Client opens objects as files). They learn the
+addresses of all peers, spread requests over them, go on at another peer when one dies, and verify
+uploads and downloads.
 
     sync  aio       the two clients: start reading at `Client` in sync.py
     common          their base, with all operations
     model           records for the caller
     profile  trust  profiles; certificates
+    fallback        the other machines of a profile's cluster, for when its own are down
     forks           what to do after os.fork()
     methods/        what both clients can do, by subject; written once, without I/O
     transfers/      downloads, and uploads in parts
@@ -53,6 +55,7 @@ if TYPE_CHECKING:
     from atoll.client.sync import Client
     from atoll.client.transfers.aio_download import AsyncDownload
     from atoll.client.transfers.download import Download
+    from atoll.client.transfers.seeking import ObjectFile
     from atoll.errors import (
         AtollError,
         Conflict,
@@ -101,6 +104,7 @@ __all__ = [
     "Moved",
     "NodeInfo",
     "NotFound",
+    "ObjectFile",
     "ObjectInfo",
     "Page",
     "PolicyInfo",

@@ -6,6 +6,7 @@ import asyncio
 import concurrent.futures.thread  # noqa: F401  # asyncio would import it at the first request (forks.py says why not)
 import ssl
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Collection, Mapping, Sequence
+from contextlib import aclosing
 from datetime import datetime
 from types import TracebackType
 from typing import Any, Self, overload
@@ -287,27 +288,34 @@ class AsyncClient(AllOperations, CoroutineClient):
         events; by default all are followed. The client's own events `connected` and `unreachable` come in any case. The
         iteration raises Denied if the credentials are refused, and Invalid for an unknown type.
         """
-        book, request = self._core.book, events_request(types)
-        return Following(
-            book.urls(),
-            lambda url: stream(self._opened(), url, request, self._core.headers(request)),
-            pinned=book.pinned,
-        ).events()
+        return self._events(events_request(types))
 
     # inside
+
+    async def _events(self, request: Request) -> AsyncIterator[Event]:
+        if self._core.find_endpoints is not None:
+            await self._learn(transfer=False)
+        following = Following(
+            self._core.book.urls(),
+            lambda url: stream(self._opened(), url, request, self._core.headers(request)),
+            pinned=self._core.book.pinned,
+        )
+        async with aclosing(following.events()) as events:
+            async for event in events:
+                yield event
 
     async def _learn(self, *, transfer: bool) -> None:
         """Refresh the list of peers and the chunk size if that is due. An AtollError is swallowed. Raises RuntimeError
         if the client is closed, or belongs to another open event loop.
 
-        `transfer`: the request that follows transfers an object. If another task is refreshing already, only a transfer
-        waits for it, and only while the cluster is still unknown.
+        `transfer`: the request that follows transfers an object. If another task is refreshing already,
+        `Core.waits_to_learn` says whether to wait for it.
         """
         self._settle()
         if not self._core.should_learn(transfer=transfer):
             return
         self._learning = self._learning or asyncio.Lock()
-        if self._learning.locked() and (self._core.knows_cluster or not transfer):
+        if self._learning.locked() and not self._core.waits_to_learn(transfer=transfer):
             return
         async with self._learning:
             await self._run_steps(cluster.refresh(self._core))
@@ -400,7 +408,7 @@ class AsyncClient(AllOperations, CoroutineClient):
         if call.request.repeat is Repeat.ONCE:
             return await self._run_steps(once(call, self._core.book))
         self._settle()
-        if call.learns:
+        if self._core.learns_before(call):
             await self._learn(transfer=False)
         with self._core.attempts(call.request, preferred) as attempts:
             while True:

@@ -1,9 +1,10 @@
-"""The base of both clients: all operations, and the steps that prepare a transfer. No I/O."""
+"""The base of both clients: all operations, and the steps that prepare a transfer."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
+from atoll.client.fallback import endpoints_of
 from atoll.client.methods import cluster, objects
 from atoll.client.methods.backups import BackupOperations
 from atoll.client.methods.buckets import BucketOperations
@@ -27,6 +28,8 @@ class AllOperations(
     cluster.ClusterOperations,
 ):
     """What `Client` and `AsyncClient` do in the same way."""
+
+    _find_endpoints = staticmethod(endpoints_of)
 
     @Operation
     def _owners(

@@ -1,8 +1,8 @@
-"""Remembers the machines that a profile lacks, for the time when its own do not answer.
+"""Remembers the machines that a profile lacks, for the time when its own do not answer. For commands and clients.
 
 They are kept in NAME.machines.json beside config.toml, which stays as its user wrote it. An address may pass to another
 cluster, so it gets the keys only after it has answered with the remembered cluster's id. That prevents mistakes; only
-TLS prevents attacks.
+TLS prevents attacks. Nothing here prints, and a file that cannot be read or written is no error.
 """
 
 from __future__ import annotations
@@ -12,47 +12,54 @@ import os
 import socket
 import time
 from collections.abc import Sequence
-from contextlib import suppress
-from dataclasses import replace
+from contextlib import closing, suppress
 from pathlib import Path
 from urllib.parse import urlsplit
 
 from atoll.base.documents import parse_json
-from atoll.client.methods import cluster
+from atoll.base.textfile import read_text, replace_privately
+from atoll.client.methods.cluster import members
 from atoll.client.model import ClusterInfo
-from atoll.client.profile import Profile, config_path
-from atoll.client.protocol.core import CONNECT_S
+from atoll.client.network.connections import Connections
+from atoll.client.profile import Profile, config_path, load_profile
+from atoll.client.protocol.attempts import AttemptError
+from atoll.client.protocol.core import CONNECT_S, Core
 from atoll.client.protocol.peers import normal_url
-from atoll.client.sync import Client
 from atoll.errors import AtollError
-from tools.clikit.output import note
 
 LEARN_EVERY_S = 60.0
 MAX_OTHERS = 8
+_NO_FILE = (OSError, AtollError, ValueError, RuntimeError)
+"""RuntimeError: the user has no home."""
+_MALFORMED = (ValueError, LookupError, TypeError, AttributeError)
 
 
 def file_of(name: str) -> Path:
     return config_path().with_name(f"{name.replace(os.sep, '_')}.machines.json")
 
 
-def with_fallback(profile: Profile, *, quiet: bool = False) -> Profile:
-    """`profile`, with other machines of its cluster as endpoints if only those answer."""
+def endpoints_of(profile: Profile, *, thorough: bool = False) -> tuple[str, ...]:
+    """The profile's endpoints, or other machines of its cluster if only those answer.
+
+    A command must start quickly, so on most calls an endpoint only has to accept a connection. With `thorough` it has
+    to answer a request, which also finds a machine that hangs.
+    """
     cluster_id, others = _recall(profile)
+    is_due = _is_due(profile)
     if not others or any(map(_listens, profile.endpoints)):
-        if not _is_due(profile):
-            return profile
-        info = _ask(profile, profile.endpoints)
+        if not (is_due or thorough):
+            return profile.endpoints
+        info = next(filter(None, (_ask(profile, url) for url in profile.endpoints)), None)
         if info or not others:
-            _remember(profile, info)
-            return profile
+            if is_due or (info and _others(profile, _urls(info)) != others):
+                _remember(profile, info)
+            return profile.endpoints
     from concurrent.futures import ThreadPoolExecutor  # short commands need no threads
 
     with ThreadPoolExecutor(MAX_OTHERS) as pool:
-        answers = dict(zip(others, pool.map(lambda url: _ask(profile, [url]), others), strict=True))
-    members = tuple(url for url, info in answers.items() if info and info.cluster_id == cluster_id)
-    if members and not quiet:
-        note(f"warning: {profile.endpoints[0]} cannot be used now; going on at the cluster's other machines")
-    return replace(profile, endpoints=members or profile.endpoints)
+        answers = dict(zip(others, pool.map(lambda url: _ask(profile, url), others), strict=True))
+    proven = tuple(url for url, info in answers.items() if info and info.cluster_id == cluster_id)
+    return proven or profile.endpoints
 
 
 def _listens(url: str) -> bool:
@@ -65,16 +72,24 @@ def _listens(url: str) -> bool:
     return False
 
 
-def _ask(profile: Profile, urls: Sequence[str]) -> ClusterInfo | None:
-    """Sends no credentials."""
-    with suppress(AtollError), Client(urls, pin=True, tls=profile.tls_context()) as client:
-        return client._run(cluster.members(0.0))
+def _ask(profile: Profile, url: str) -> ClusterInfo | None:
+    """Ask once, without credentials. Any program may be listening at `url`."""
+    call, anonymous = members(0.0), Core(url, None, None, pin=True)
+    with (
+        suppress(AtollError, AttemptError, *_MALFORMED),
+        closing(Connections(profile.tls_context())) as connections,
+        anonymous.attempts(call.request) as attempts,
+    ):
+        url, headers = attempts.pick(), anonymous.headers(call.request)
+        waiting = anonymous.waiting(url, attempts)
+        answer = connections.send(url, call.request, headers, None, waiting, anonymous.connect_s())
+        return anonymous.judge(call, answer.status, answer.headers, answer.read(), attempts)
     return None
 
 
 def _is_due(profile: Profile) -> bool:
-    file = file_of(profile.name)
-    with suppress(OSError):
+    with suppress(*_NO_FILE):
+        file = file_of(profile.name)
         age_s = time.time() - (file if file.exists() else config_path()).stat().st_mtime
         return abs(age_s) >= LEARN_EVERY_S and os.access(file.parent, os.W_OK)
     return False
@@ -85,31 +100,39 @@ def _identity(profile: Profile) -> list[str | None]:
     return [profile.access_key, *profile.endpoints]
 
 
-def _recall(profile: Profile) -> tuple[str, list[str]]:
-    """The cluster's id, and its further addresses. A profile with TLS gets none without."""
+def _urls(info: ClusterInfo) -> list[str]:
+    return [node.api_url for node in sorted(info.nodes, key=lambda node: not node.usable) if node.api_url]
+
+
+def _others(profile: Profile, machines: Sequence[str]) -> list[str]:
+    """The addresses that the profile lacks. A profile with TLS gets none without."""
     own = [normal_url(url) for url in profile.endpoints]
     scheme = "https:" if any(url.startswith("https:") for url in own) else "http"
-    with suppress(OSError, AtollError, ValueError, LookupError, TypeError):
-        kept = parse_json(file_of(profile.name).read_text(), "machines")
-        if kept["profile"] == _identity(profile):
-            urls = [normal_url(str(url)) for url in kept["machines"]]
-            return kept["cluster"], [url for url in urls if url.startswith(scheme) and url not in own][
-                :MAX_OTHERS
-            ]
+    with suppress(AtollError):
+        urls = [normal_url(str(url)) for url in machines]
+        return [url for url in urls if url.startswith(scheme) and url not in own][:MAX_OTHERS]
+    return []
+
+
+def _recall(profile: Profile) -> tuple[str, list[str]]:
+    """The cluster's id, and its further addresses."""
+    with suppress(*_NO_FILE, *_MALFORMED):
+        kept = parse_json(read_text(file_of(profile.name)), "machines")
+        if kept["profile"] == _identity(profile) and kept["cluster"]:
+            return kept["cluster"], _others(profile, kept["machines"])
     return "", []
 
 
 def _remember(profile: Profile, info: ClusterInfo | None) -> None:
     """Without `info`, only puts off the next question."""
-    from tools.clikit.profiles import keep_file
-
-    nodes = sorted(info.nodes if info else (), key=lambda node: not node.usable)
     kept = {
         "profile": _identity(profile),
         "cluster": info.cluster_id if info else "",
-        "machines": [node.api_url for node in nodes if node.api_url],
+        "machines": _urls(info) if info else [],
     }
-    with suppress(OSError, AtollError):
+    with suppress(*_NO_FILE):
         # Under sudo, root's files would lock the user out.
-        if not hasattr(os, "geteuid") or os.geteuid() == config_path().parent.stat().st_uid:
-            keep_file(file_of(profile.name).name, json.dumps(kept).encode())
+        is_owner = not hasattr(os, "geteuid") or os.geteuid() == config_path().parent.stat().st_uid
+        # A program may have made its own Profile, with the name of a stored one.
+        if is_owner and _identity(load_profile(profile.name)) == kept["profile"]:
+            replace_privately(file_of(profile.name), json.dumps(kept).encode())

@@ -26,8 +26,9 @@ from atoll.client.protocol.core import Metered
 from atoll.client.protocol.once import once
 from atoll.client.protocol.wire import Repeat
 from atoll.client.transfers.download import Download
+from atoll.client.transfers.seeking import ObjectFile
 from atoll.client.transfers.transfer import Incoming, check_stored, is_small, same_bytes
-from atoll.errors import AtollError
+from atoll.errors import AtollError, KeyNeeded
 
 
 class Client(AllOperations, BlockingClient):
@@ -205,6 +206,25 @@ class Client(AllOperations, BlockingClient):
         attempts = self._core.attempts(incoming.request(), self._owners(bucket, key, size_hint, prefer_owner))
         return Download(self._core, self._connections, self._sleep, incoming, attempts, progress)
 
+    def open(self, bucket: str, key: str, *, version: str | None = None) -> ObjectFile:
+        """Open an object as a binary file that can seek, for libraries such as `zipfile` and pyarrow. The file fetches the
+        ranges that you read, and reads ahead while you read sequentially. Close it, or use it as a context manager.
+
+        All bytes come from one version, also if a peer fails. If the object is replaced or deleted meanwhile, the file goes
+        on with the old version, provided that the bucket keeps it and you may read it. Otherwise a read raises Conflict or
+        NotFound. After any error, seek before you read again. Peers verify every byte that they send, but the client
+        cannot compare a range with the ETag.
+
+        Raises NotFound for a missing bucket or object, and KeyNeeded for an object that is encrypted with SSE-C.
+        AsyncClient lacks this method, because reading a file blocks; use `get` with `span` there.
+        """
+        info = self.stat(bucket, key, version=version)
+        if info.needs_key:
+            raise KeyNeeded(
+                f"open {bucket}/{key}: it is encrypted with SSE-C; read it with an S3 client and its key"
+            )
+        return ObjectFile(self.get, info, version)
+
     def same_bytes(self, data: Data, info: ObjectInfo) -> bool | None:
         """Whether `data` has the same bytes as an object. Compares size and ETag, and downloads nothing. Reading `data`
         consumes a stream.
@@ -316,12 +336,11 @@ class Client(AllOperations, BlockingClient):
         """Refresh the list of peers and the chunk size if that is due.
 
         `transfer`: the request that follows transfers an object (`Core.should_learn`). If another thread is refreshing
-        already, only a transfer waits for it, and only while the cluster is still unknown.
+        already, `Core.waits_to_learn` says whether to wait for it.
         """
         if not self._core.should_learn(transfer=transfer):
             return
-        first = not self._core.knows_cluster and transfer
-        if not self._learning.acquire(blocking=first):
+        if not self._learning.acquire(blocking=self._core.waits_to_learn(transfer=transfer)):
             return
         try:
             self._run_steps(cluster.refresh(self._core))
@@ -336,7 +355,7 @@ class Client(AllOperations, BlockingClient):
         """
         if call.request.repeat is Repeat.ONCE:
             return self._run_steps(once(call, self._core.book))
-        if call.learns:
+        if self._core.learns_before(call):
             self._learn(transfer=False)
         headers = self._core.headers(call.request)
         with self._core.attempts(call.request, preferred) as attempts:

@@ -57,7 +57,7 @@ TOPICS = {
 """The class that defines some methods of `Client` -> their heading."""
 LISTED_WITH = {"close": "ClientBase", "list_page": "Client", "uploads": "Client", "abort_upload": "Client"}
 """Methods that belong to the topic of another class."""
-OMITTED = {"from_json", "from_headers", "to_json", "with_details", "send", "open"}
+OMITTED = {"from_json", "from_headers", "to_json", "with_details", "send", "AsyncDownload.open"}
 """Members that are meant for the client itself, or that the introduction covers."""
 MORE_PAGES = {
     "objects": r"/v1/(moves|buckets/{bucket}/(details|rewind|put|get))",
@@ -247,7 +247,7 @@ def _public_members(cls: type) -> Iterator[tuple[str, str, Any]]:
     own = [base for base in reversed(cls.__mro__) if base.__module__.startswith(("peer.", "atoll."))]
     for name in dict.fromkeys(name for base in own for name in vars(base)):
         first = next(base for base in own if name in vars(base))
-        if not name.startswith("_") and name not in OMITTED:
+        if not name.startswith("_") and OMITTED.isdisjoint((name, f"{first.__name__}.{name}")):
             yield name, first.__name__, getattr(cls, name)
 
 

@@ -9,11 +9,12 @@ from typing import Any
 
 import click
 
+from atoll.client import fallback
 from atoll.client.profile import Profile, config_path, read_profiles
 from atoll.client.protocol.peers import normal_url
 from atoll.client.sync import Client
 from atoll.errors import AtollError, Invalid
-from tools.clikit import fallback, profiles
+from tools.clikit import profiles
 from tools.clikit.common_options import connects, current, lists, profile_names
 from tools.clikit.output import Column, emit
 from tools.clikit.rules import COMMAND, excludes

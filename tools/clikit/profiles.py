@@ -9,14 +9,14 @@ from __future__ import annotations
 import os
 import re
 import sys
-import tempfile
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 import tomlkit
 
+from atoll.base.textfile import replace_privately
 from atoll.client.profile import config_path, parse_config, text_of_config
 from atoll.client.protocol.peers import normal_url
 from atoll.errors import Invalid, NotFound
@@ -86,7 +86,7 @@ def keep_file(name: str, content: bytes) -> Path:
     """Create or replace the file `name` beside the profile file, with mode 0600. Returns its path."""
     with _locked() as path:
         place = path.with_name(name)
-        _put(place, content)
+        replace_privately(place, content)
     return place
 
 
@@ -148,7 +148,7 @@ def _editing() -> Iterator[tomlkit.TOMLDocument]:
         document = tomlkit.parse(text)
         yield document
         if tomlkit.dumps(document) != text:
-            _put(path, checked_text(document, str(path)).encode())
+            replace_privately(path, checked_text(document, str(path)).encode())
 
 
 @contextmanager
@@ -173,18 +173,3 @@ def _locked() -> Iterator[Path]:
         yield path
     finally:
         os.close(lock)
-
-
-def _put(path: Path, content: bytes) -> None:
-    """Replace a file atomically, with mode 0600. The content is synced to disk; the rename is not."""
-    handle, part = tempfile.mkstemp(prefix=".config-", dir=path.parent)  # 0600 from its creation
-    try:
-        with os.fdopen(handle, "wb") as file:
-            file.write(content)
-            file.flush()
-            os.fsync(file.fileno())
-        Path(part).replace(path)
-    except BaseException:
-        with suppress(OSError):
-            Path(part).unlink()
-        raise

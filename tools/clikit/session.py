@@ -17,6 +17,7 @@ from atoll.base.documents import BadDocument, parse_json
 from atoll.base.pem import read_certificates
 from atoll.base.textfile import read_text
 from atoll.base.uncoded import MISSING_BUCKET
+from atoll.client.fallback import endpoints_of
 from atoll.client.profile import Profile, config_path, load_profile, read_profiles
 from atoll.client.protocol.attempts import PATIENCE_S
 from atoll.client.protocol.peers import normal_url
@@ -26,7 +27,6 @@ from peer.base.rootkey import SEALED
 from tools.clikit.common_options import Settings, current
 from tools.clikit.common_options import read_secret as read_secret
 from tools.clikit.exits import OfOtherTenant, UnsafeRefusal
-from tools.clikit.fallback import with_fallback
 from tools.clikit.output import note as note
 
 if TYPE_CHECKING:
@@ -84,7 +84,7 @@ def client_of(profile: Profile, settings: Settings) -> Client:
     """A client for the profile that `resolve(settings)` has returned. It prints its notices on stderr. Use it instead
     of `connect` after `resolve`, as a secret key on stdin can be read only once."""
     patience_s = PATIENCE_S if settings.patience is None else settings.patience
-    client = _Client.from_profile(profile, pin=settings.endpoint is not None, patience_s=patience_s)
+    client = _Client._at_endpoints(profile, pin=settings.endpoint is not None, patience_s=patience_s)
     client.on_trouble(note)
     if settings.limit:
         client._connections.limit(settings.limit)
@@ -96,13 +96,13 @@ def connect_async(settings: Settings) -> AsyncClient:
     --patience. Raises NotFound (code NoSuchProfile) without a cluster, Invalid for options that are not valid."""
     from atoll.client.aio import AsyncClient  # imported here, as aiohttp is slow to import
 
-    return AsyncClient.from_profile(resolve(settings), pin=settings.endpoint is not None)
+    return AsyncClient._at_endpoints(resolve(settings), pin=settings.endpoint is not None)
 
 
 def resolve(settings: Settings) -> Profile:
     """The profile to connect with. An endpoint, keys or a CA file from options or the environment replace the stored
     ones; such keys also displace the session token. Without --endpoint, warns if others can read the profile file, and
-    turns to other machines if those of the profile are down (`with_fallback`).
+    turns to other machines if those of the profile are down (`endpoints_of`).
 
     With --endpoint and no --profile, stored credentials are used only if they are for that cluster; finding that out may
     send requests.
@@ -115,7 +115,12 @@ def resolve(settings: Settings) -> Profile:
         profile = load_profile(settings.profile)
         _warn_if_readable()
         profile = replace(profile, ca_file=settings.ca_file or profile.ca_file)
-        profile = with_fallback(profile, quiet=settings.patience == 0)  # as in the shell's completion
+        endpoints = endpoints_of(profile)
+        if endpoints != profile.endpoints and settings.patience != 0:  # as in the shell's completion
+            note(
+                f"warning: {profile.endpoints[0]} cannot be used now; going on at the cluster's other machines"
+            )
+        profile = replace(profile, endpoints=endpoints)
     elif settings.profile is not None:
         profile = replace(load_profile(settings.profile), endpoints=(settings.endpoint,))
     else:

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from typing import Any
@@ -109,7 +109,7 @@ class Following:
         self._doubtful: frozenset[str] = frozenset()
         self._last: str | None = None
 
-    async def events(self) -> AsyncIterator[Event]:
+    async def events(self) -> AsyncGenerator[Event]:
         """Yield the events of one peer, and of the next when its stream ends or fails, without end.
 
         A `connected` event precedes those of each peer. If no peer answers, yields `unreachable` and tries all again.

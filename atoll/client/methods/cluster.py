@@ -362,6 +362,8 @@ def refresh(core: Core) -> Steps[None]:
     if not core.time_to_learn():
         return
     try:
+        if core.find_endpoints is not None:
+            core.book.begin_at((yield core.find_endpoints))
         try:
             info = yield cluster(SIDE_PATIENCE_S)
         except Denied:

@@ -47,7 +47,7 @@ from atoll.client.protocol.calls import (
     without_retries,
 )
 from atoll.client.protocol.wire import Repeat, Request, parse_json
-from atoll.errors import Conflict, invalid_argument
+from atoll.errors import Conflict, KeyNeeded, NotFound, invalid_argument
 
 Conditions = tuple[str | None, str | None]
 """The ETags for If-Match and If-None-Match."""
@@ -67,6 +67,28 @@ class ObjectOperations:
 
         path = wire.object_path(bucket, key, version)
         return Call(Request("HEAD", path, f"stat {bucket}/{key}", Repeat.FREELY), parse)
+
+    @Operation
+    def exists(self, bucket: str, key: str) -> Steps[bool]:
+        """Return whether an object exists. False means that a peer has found the bucket, and no such object in it.
+
+        A missing bucket raises NotFound, because its name may be misspelt, or it may belong to another tenant. A refusal
+        raises Denied, and an outage Unavailable.
+        """
+        # The 404 of a HEAD does not say what is missing. With these headers, a GET transfers no content either.
+        headers = wire.conditions(None, "*") | wire.range_header((0, 1))
+        request = Request(
+            "GET", wire.object_path(bucket, key), f"look for {bucket}/{key}", Repeat.FREELY, headers
+        )
+        try:
+            yield Call(request, nothing, ok=(200, 206, 304, 416))
+        except KeyNeeded:
+            return True
+        except NotFound as error:
+            if error.code != "NoSuchKey":
+                raise
+            return False
+        return True
 
     @Operation
     def list_page(

@@ -13,9 +13,9 @@ both clients, with the same arguments and docstring: one that blocks, and a coro
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Sequence
-from functools import wraps
+from functools import partial, wraps
 from inspect import isgeneratorfunction
-from typing import Any, Concatenate, Self, overload
+from typing import Any, ClassVar, Concatenate, Self, overload
 
 from atoll.client.profile import Profile, load_profile
 from atoll.client.protocol.calls import Call, Steps
@@ -65,6 +65,9 @@ def _add_methods(client: type, method: Callable[[Callable[..., Any], str], Calla
 class ClientBase:
     """What both clients have besides operations."""
 
+    _find_endpoints: ClassVar[Callable[..., Sequence[str]]]
+    """`fallback.endpoints_of`, which does I/O, and so is not imported here."""
+
     def __init__(self, endpoints: str | Sequence[str], *keys: str | None, **options: Any) -> None:
         """`keys` and `options`: the other arguments of `Core`."""
         self._core = Core(endpoints, *keys, **options)
@@ -76,8 +79,21 @@ class ClientBase:
         `name` is the name of a profile, or a Profile. Without it, the default profile is used, or the only one. `options`
         are further arguments of the client, such as `pin`. Raises NotFound if there is no such profile, and Invalid for a
         mistake in it or in the file.
+
+        The client does not connect yet. If the profile's endpoints do not answer its first request, it turns to the other
+        machines of the cluster, unless you pass `pin=True`. Clients and commands remember these in a file beside
+        config.toml, if that folder can be written. Such a machine gets your credentials only after it has named the same
+        cluster.
         """
         profile = name if isinstance(name, Profile) else load_profile(name)
+        client = cls._at_endpoints(profile, **options)
+        if not client._core.book.pinned:
+            client._core.find_endpoints = partial(cls._find_endpoints, profile, thorough=True)
+        return client
+
+    @classmethod
+    def _at_endpoints(cls, profile: Profile, **options: Any) -> Self:
+        """`from_profile` for commands, which have looked for the other machines already."""
         return cls(
             profile.endpoints,
             access_key=profile.access_key,

@@ -77,6 +77,8 @@ class Core:
         self._last_told: tuple[object, ...] = ()
         self._learned = False
         self._learn_at = 0.0
+        self.find_endpoints: Callable[[], Sequence[str]] | None = None
+        """Returns the endpoints to begin with, and may block. Set for a client of a profile, until it knows the cluster."""
         # otherwise all forked processes would choose the same peers at the same times
         in_child(self, lambda core: core._rng.seed())
 
@@ -94,12 +96,21 @@ class Core:
 
         That is so if a refresh is due (`time_to_learn`), with two exceptions for requests that transfer no object
         (`transfer` False). The client's first request skips it, so that a short command sends only one request. A
-        pinned client skips it, because it needs only the chunk size, for transfers.
+        pinned client skips it, because it needs only the chunk size, for transfers. A client that has yet to
+        `find_endpoints` never skips it.
         """
         self._requests += 1
-        if not transfer and (self._requests < 2 or self.book.pinned):
+        if not transfer and self.find_endpoints is None and (self._requests < 2 or self.book.pinned):
             return False
         return self.time_to_learn()
+
+    def learns_before(self, call: Call[Any]) -> bool:
+        """Whether a refresh may precede this call. The calls of a refresh itself have a patience of their own."""
+        return call.learns or (self.find_endpoints is not None and call.request.patience_s is None)
+
+    def waits_to_learn(self, *, transfer: bool) -> bool:
+        """Whether a request must wait for a refresh that another one has begun."""
+        return not self._learned and (transfer or self.find_endpoints is not None)
 
     def time_to_learn(self) -> bool:
         """Whether it is time to ask for the peers of the cluster again."""
@@ -149,11 +160,6 @@ class Core:
                 self._last_message_s, self._last_told = now, told
                 self.on_trouble(f"{request.what}: {problem}; trying again")
 
-    @property
-    def knows_cluster(self) -> bool:
-        """Whether `learn` has been called at least once."""
-        return self._learned
-
     def learn(self, cluster: ClusterInfo) -> None:
         """Take over the chunk size, the number of replicas and, unless pinned, the peers from an answer about the
         cluster. A client outside the peers' VPN learns none. The next refresh is due after LEARN_EVERY_S."""
@@ -161,6 +167,7 @@ class Core:
         self.chunk_bytes = cluster.chunk_bytes or self.chunk_bytes
         self.replicas = cluster.replicas
         self._learned = True
+        self.find_endpoints = None
         self._learn_at = self._clock() + LEARN_EVERY_S
 
     def learned_nothing(self) -> None:

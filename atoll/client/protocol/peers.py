@@ -117,6 +117,12 @@ class PeerBook:
             peer.in_flight = 0
             peer.silent = False  # the pulse forgets its probes, so nothing else would reset this
 
+    def begin_at(self, endpoints: Sequence[str]) -> None:
+        """Replace the configured endpoints, before any peer was learned."""
+        with self._lock:
+            urls = map(normal_url, endpoints)
+            self._peers = {url: self._peers.get(url) or _Peer(url, configured=True) for url in urls}
+
     def urls(self) -> list[str]:
         """All known peers, configured ones first."""
         with self._lock:

@@ -25,7 +25,8 @@ class Download(DownloadBase, io.RawIOBase):
     """The bytes of one object: iterate over its blocks, or call `read`, `save` or `write_to`. The connection is released
     after the last byte.
 
-    A download is also a binary file that cannot seek. For its lines, wrap it in `io.TextIOWrapper` or `io.BufferedReader`.
+    A download is also a binary file that cannot seek (`Client.open` returns one that can). For its lines,
+    wrap it in `io.TextIOWrapper` or `io.BufferedReader`.
 
     `info` describes the object, and `length` is the number of bytes to come. Reading raises Corrupt if the bytes do not
     match the ETag, and Unavailable if no peer can deliver the rest. If the download has to go on at another peer, the
@@ -73,9 +74,12 @@ class Download(DownloadBase, io.RawIOBase):
     def readinto(self, buffer: Any) -> int:
         """Fill `buffer` with the next bytes, and return their number. It is smaller only at the end."""
         room = memoryview(buffer).cast("B")
-        data = self.read(len(room))
-        room[: len(data)] = data
-        return len(data)
+        filled = 0
+        with self._closed_on_error():
+            for block in self._blocks(min(len(room), self.length)):
+                room[filled : filled + len(block)] = block
+                filled += len(block)
+        return filled
 
     def readlines(self, hint: int = -1) -> list[bytes]:
         """Return the remaining lines. `hint` is ignored."""

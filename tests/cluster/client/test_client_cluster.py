@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from atoll.client import Conflict, Denied, Grant, NotFound
+from atoll.client import Client, Conflict, Denied, Grant, NotFound
 from atoll.client.content import parts
 from tests.support.client.adapter import open_client
 from tests.support.cluster.world import PATIENCE_S, ClusterWorld
@@ -128,3 +128,22 @@ def test_a_key_that_may_only_write_can_put_in_parts(
             with pytest.raises(Denied, match="may not write"):
                 client.put(bucket, "out", body, parts=2)
         assert root.get(bucket, "in/a").read() == root.get(bucket, "in/b").read() == body
+
+
+def test_an_open_file_keeps_its_version_or_fails(cluster: ClusterWorld, bucket: str) -> None:
+    body = random.Random(5).randbytes(300_000)
+    with open_client(Client, cluster) as client:
+        assert not client.exists(bucket, "k")
+        client.put(bucket, "k", body)
+        with client.open(bucket, "k") as file:
+            client.put(bucket, "k", b"shorter")
+            file.seek(200_000)
+            with pytest.raises(Conflict):
+                file.read(1)
+        client.set_versioning(bucket, enabled=True)
+        client.put(bucket, "k", body)
+        with client.open(bucket, "k") as replaced, client.open(bucket, "k") as deleted:
+            client.put(bucket, "k", body[::-1])
+            assert replaced.read() == body and client.exists(bucket, "k")
+            client.delete(bucket, "k")
+            assert deleted.read() == body and not client.exists(bucket, "k")

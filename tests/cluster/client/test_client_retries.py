@@ -30,8 +30,8 @@ from tests.support.cluster.world import PATIENCE_S, ClusterWorld
 from tests.support.effort import only
 from tests.support.waiting import wait_until
 
-READS = """access_keys audit backups bucket bucket_setting buckets cluster epochs events faults get health history lifecycle
-list list_page log lookup members node nodes notifications ready ring same_bytes shares stat tags targets
+READS = """access_keys audit backups bucket bucket_setting buckets cluster epochs events exists faults get health history
+lifecycle list list_page log lookup members node nodes notifications open ready ring same_bytes shares stat tags targets
 check_access_key damaged groups made_with_access_key moves policies preview_move providers sign_in_providers
 tenant tenants uploads usage user users versions views workers"""
 NO_REQUESTS = "close from_profile on_trouble send"

@@ -8,12 +8,12 @@ from pathlib import Path
 
 import pytest
 
+from atoll.client.fallback import endpoints_of, file_of
 from atoll.client.profile import config_path, load_profile
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.machine_world import ACCESS, SECRET, MachineWorld
 from tests.support.cluster.world import FEW
 from tests.support.waiting import wait_until
-from tools.clikit.fallback import file_of, with_fallback
 from tools.clikit.profiles import write_profile
 
 
@@ -54,10 +54,10 @@ def test_a_profile_learns_the_machines_that_it_lacks(tmp_path: Path, monkeypatch
         file.write_text("[damaged")
         os.utime(file, (0, 0))
         assert atoll("ls").code == 0
-        assert with_fallback(load_profile()).endpoints == (first.url,)
+        assert endpoints_of(load_profile()) == (first.url,)
         first.kill()
         assert atoll("ls").code == 0
-        assert set(with_fallback(load_profile()).endpoints) == {one.url for one in others}
+        assert set(endpoints_of(load_profile())) == {one.url for one in others}
         assert config_path().read_bytes() == written
 
         kept, secure = json.loads(file.read_text()), first.url.replace("http:", "https:")
@@ -68,4 +68,4 @@ def test_a_profile_learns_the_machines_that_it_lacks(tmp_path: Path, monkeypatch
         ):
             write_profile("nas", [url], key, SECRET)
             file.write_text(json.dumps(kept | change))
-            assert with_fallback(load_profile()).endpoints == (url,)
+            assert endpoints_of(load_profile()) == (url,)
