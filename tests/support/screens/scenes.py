@@ -344,6 +344,7 @@ SCENES: Final = (
     Scene("repair", OPERATOR, f"{ROOM}/repair", "Comparing copies"),
     Scene("objects", OPERATOR, f"{ROOM}/objects", "Which peers have the bytes", costly=True),
     Scene("log", OPERATOR, f"{ROOM}/log", "says peer-"),
+    Scene("refusals", OPERATOR, f"{ROOM}/refusals", "The latest requests"),
     Scene("people", OPERATOR, f"{ROOM}/people", USER),
     Scene("people-new", OPERATOR, f"{ROOM}/people", USER, new_user, costly=True),
     Scene("policies", OPERATOR, POLICIES, "children"),

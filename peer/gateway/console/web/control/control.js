@@ -22,6 +22,7 @@ import { buckets } from "./buckets.js";
 import { isDown } from "./health/judged.js";
 import { backButtons, dev, lab, watch } from "./lab/lab.js";
 import { log } from "./log/log.js";
+import { refusals } from "./log/refusals.js";
 import { objects } from "./ring/objects.js";
 import { isOnlyMoving } from "./ring/owners.js";
 import { overview } from "./overview/overview.js";
@@ -32,7 +33,7 @@ import { ringPage } from "./ring/map.js";
 
 /** @typedef {import("../core/dom.js").Child} Child */
 /** `build` makes the page. `aside`: phones have no tab for it, and show it under "More". `when`: whether the page exists
- * here. The palette finds pages without a `key` through `ui/palette.js`.
+ * here. The palette finds most pages without a `key` through `ui/palette.js`.
  * @typedef {{name: string, title: string, icon: import("../core/icons.js").IconName, key?: string, build: () => Child | Child[], aside?: boolean, when?: () => boolean}} Page */
 
 /** @type {Page[]} */
@@ -43,6 +44,7 @@ const PAGES = [
   { name: "repair", title: "Repair", icon: "pulse", key: "5", build: repair },
   { name: "backups", title: "Backups", icon: "copy", build: backupsPage, aside: true },
   { name: "log", title: "Log", icon: "log", key: "6", build: log },
+  { name: "refusals", title: "Refusals", icon: "lock", build: refusals, aside: true, when: mayAct },
   { name: "objects", title: "Objects", icon: "box", key: "7", build: objects, aside: true, when: mayAct },
   { name: "people", title: "People", icon: "person", key: "8", build: people, aside: true, when: mayAct },
   { name: "buckets", title: "Buckets", icon: "drive", key: "0", build: buckets, aside: true, when: mayAct },
@@ -69,7 +71,7 @@ const pathOf = (name) => (name ? to("~control", name) : to("~control"));
 
 addCommands(() =>
   seesCluster()
-    ? shown().filter((page) => page.key).map(({ name, title, icon, key }) => ({
+    ? shown().filter((page) => page.key || page.build === refusals).map(({ name, title, icon, key }) => ({
       name: title,
       words: "control room cluster",
       group: "Go to",

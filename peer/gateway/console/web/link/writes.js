@@ -1,7 +1,7 @@
 /** Tells whether the page has changed anything in the cluster, so that `ui/undo.js` never skips a change. */
 
 /** Requests that are no GET, but change nothing for the user. */
-const LOOKS = /^\/v1\/(console|sign|archives|moves\/preview|shares\/(moves|seen))$|\?plan=true$/;
+const LOOKS = /^\/v1\/(console|sign|trace|archives|moves\/preview|shares\/(moves|seen))$|\?plan=true$/;
 
 /** `any`: whether something was written since `ui/undo.js` last reset this. */
 export const writes = { any: false };
