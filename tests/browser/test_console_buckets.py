@@ -347,6 +347,35 @@ def test_what_other_clients_set_is_shown_and_survives_an_edit(
     assert now["lifecycle"]["rules"] == [later, dated | {"filter": narrowed}]
 
 
+def test_a_new_bucket_comes_with_a_key_for_an_application(
+    cluster: ClusterWorld, browser: Browser, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: the saved file lets an S3 client in, also if an operator makes the bucket for another tenant."""
+    atoll, name = Atoll(tmp_path, monkeypatch), f"wiki-{secrets.token_hex(4)}"
+    atoll.use_real(cluster)
+    run(atoll, f"atoll tenant create {name}")
+    operator = {"name": name, "password": PASSWORD, "role": "operator"}
+    assert cluster.call("POST", "/v1/users", json.dumps(operator).encode()).status == 201
+    with page_of(browser, f"{cluster.api_url()}/admin") as page:
+        enter(page, name)
+        page.get_by_role("link", name="Buckets").click()
+        box = press(page, "New bucket")
+        box.get_by_label("Name", exact=True).fill(name)
+        box.get_by_label("Tenant", exact=True).fill(name)
+        box.get_by_label("Also make an access key").check()
+        press(page, "Create")
+        until(page, f"belongs to the user {name}-app")
+        assert not (found := violations(page)), found
+        with page.expect_download() as download:
+            press(page, "Save as a file")
+        saved = json.loads(download.value.path().read_text())
+        press(page, "I have it")
+        until(page, "Quota")
+    assert saved["endpoint"] == json.loads(run(atoll, "atoll env -o json"))["AWS_ENDPOINT_URL"]
+    boto(cluster, key=(saved["access_key"], saved["secret_key"])).put_object(Bucket=name, Key="a", Body=b"a")
+    assert json.loads(run(atoll, f"atoll user show {name}-app -o json"))["tenant"] == name
+
+
 def test_the_page_notices_what_another_client_changes(
     signed_in: tuple[Page, Owner], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -16,6 +16,7 @@ from atoll.base.pem import read_certificates
 from atoll.client.model import NodeInfo
 from atoll.client.profile import Profile
 from atoll.client.protocol.peers import normal_url
+from atoll.client.sync import Client
 from atoll.errors import Denied, Invalid, Unavailable
 from tools.clikit.common_options import connects, current, lists
 from tools.clikit.output import write
@@ -111,19 +112,24 @@ def s3_access(command: str, profile: Profile | None = None) -> tuple[Profile, li
             f"then run `atoll --credentials-file key.json {command}`"
         )
     with client_of(profile, current()) as client:
-        try:
-            nodes = client.nodes()
-        except Denied:  # only operators may list the nodes
-            nodes = client.members()
-        else:
-            urls = set(map(normal_url, profile.endpoints)) - {node.api_url for node in nodes}
-            if any(url.startswith("https:") for url in urls):
-                nodes = client.members()  # these have the name for which the certificate is valid
+        return profile, find_s3(client, profile)
+
+
+def find_s3(client: Client, profile: Profile) -> list[str]:
+    """The S3 addresses of the living peers, those of the profile first. Raises Unavailable if no peer is alive."""
+    try:
+        nodes = client.nodes()
+    except Denied:  # only operators may list the nodes
+        nodes = client.members()
+    else:
+        urls = set(map(normal_url, profile.endpoints)) - {node.api_url for node in nodes}
+        if any(url.startswith("https:") for url in urls):
+            nodes = client.members()  # these have the name for which the certificate is valid
     addresses = s3_addresses(nodes, profile.endpoints)
     uses_tls = all(normal_url(url).startswith("https:") for url in profile.endpoints)
     if addresses[0].startswith("http:") and uses_tls:
         click.echo(f"warning: S3 is reached at {addresses[0]}, past the proxy and without TLS", err=True)
-    return profile, addresses
+    return addresses
 
 
 def s3_addresses(nodes: Sequence[NodeInfo], endpoints: Sequence[str]) -> list[str]:

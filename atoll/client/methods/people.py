@@ -113,7 +113,7 @@ class KeyInfo(Record):
     grants: tuple[Grant, ...] | None
     """Everything that the access key allows; None if it has all of its user's rights."""
     secret_key: str | None = None
-    """The secret key. Only the result of `create_access_key` has it."""
+    """The secret key. Only the results of `create_access_key` and `create_bucket_key` have it."""
     unlock: bool = False
     """Whether the access key may lift legal holds and bypass governance retention where it may write."""
     policies: tuple[str, ...] = ()
@@ -133,6 +133,22 @@ class KeyInfo(Record):
     @staticmethod
     def _implied(entry: Mapping[str, Any]) -> dict[str, Any]:
         return {"unlock": entry.get("unlock", entry.get("grants") is None)}
+
+
+@dataclass(frozen=True, slots=True)
+class BucketKey:
+    """The result of `create_bucket_key`."""
+
+    key: KeyInfo
+    earlier: tuple[str, ...]
+    """The user's other access keys for this bucket alone, the oldest first. They stay valid."""
+    made_with: str
+    """The access key whose revocation also ends this one; empty if there is none."""
+
+    @classmethod
+    def from_json(cls, entry: Mapping[str, Any]) -> BucketKey:
+        """Make it from the API's answer."""
+        return cls(KeyInfo.from_json(entry), tuple(entry.get("earlier", ())), entry.get("made_with", ""))
 
 
 @dataclass(frozen=True, slots=True)
@@ -453,7 +469,7 @@ class AccountOperations:
         `grants` lists everything that the key allows. With None, the key has all your rights. `expires` needs a time zone.
         If this client's own access key expires, the new key expires at the same time by default. Asking for a later time
         raises Denied. Operators can create a key for another user. Raises Invalid, Conflict if the user has 100 keys
-        (recently expired ones count), and Denied if your key has grants.
+        (recently expired ones count) or cannot use a grant for another tenant's bucket, and Denied if your key has grants.
 
         `unlock` lets a key with grants lift legal holds and bypass governance retention where it may write. `policies`
         lists the names of existing policies, and `policy` is the text of a policy for this key alone. If you give any, the
@@ -471,6 +487,16 @@ class AccountOperations:
             policy=policy,
         )
         return send("POST", "/v1/keys", "create an access key", body, KeyInfo.from_json)
+
+    @Operation
+    def create_bucket_key(self, bucket: str) -> Call[BucketKey]:
+        """Create an access key that may read and write in this bucket alone. Only this result has its secret.
+
+        The key is your own, unless you are an operator. Then it belongs to a user without a password, who is created for
+        the bucket the first time. Raises NotFound if your tenant has no such bucket, and Denied if your key has grants.
+        """
+        path, what = wire.bucket_path(bucket) + "/keys", f"create an access key for bucket {bucket}"
+        return send("POST", path, what, None, BucketKey.from_json)
 
     @Operation
     def give_access_key(

@@ -37,8 +37,8 @@ from peer.identity.access.rules import (
     acl_of,
     blocks,
     obeys_acls,
-    owner_of,
     policy_in,
+    principal_ids,
 )
 from peer.identity.access.shares import READING, FindShares, Share
 from peer.identity.accounts.principal import ANONYMOUS, ROOT
@@ -252,9 +252,7 @@ class Judge:
     def _principal_ids(self, ask: Ask) -> frozenset[str]:
         if ask.principal is ANONYMOUS:
             return frozenset()
-        caller = ask.principal.caller
-        tenant = owner_of(self._replica.epoch.cluster_id, caller.tenant)
-        return frozenset((tenant, f"{tenant}/{caller.user.hex()}"))
+        return principal_ids(self._replica.epoch.cluster_id, ask.principal.caller)
 
     async def _acl_allows(self, ask: Ask) -> bool:
         """Whether an ACL allows the request to a sender outside the bucket's tenant."""

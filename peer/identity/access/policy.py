@@ -313,12 +313,14 @@ class Statement:
     conditions: tuple[Condition, ...]
 
     def covers(self, asked: RequestedAction) -> bool:
-        named = EVERYBODY in self.who or not self.who.isdisjoint(asked.sender)
         return (
-            named != self.others
+            self.is_about(asked.sender)
             and self.names(asked.action)
             and self.reaches(asked.resource, asked.facts, asked.undecided)
         )
+
+    def is_about(self, sender: frozenset[str]) -> bool:
+        return (EVERYBODY in self.who or not self.who.isdisjoint(sender)) != self.others
 
     def names(self, action: str) -> bool:
         """Whether the statement applies to this action."""

@@ -8,9 +8,11 @@ from collections.abc import Mapping
 from functools import lru_cache
 from typing import Final
 
-from peer.identity.access.policy import Policy
+from peer.identity.access.actions import Action, Needs
+from peer.identity.access.policy import ALLOW, Policy
 from peer.objects import fields
-from peer.objects.heads import Head
+from peer.objects.callers import Caller
+from peer.objects.heads import ACL, Head
 
 POLICY, PRINCIPALS, BLOCK, OWNERSHIP = "policy", "principals", "block", "ownership"
 """The entries of a bucket's rights, besides ACL: the policy as it was set; the principals in it, as JSON (name -> id);
@@ -31,6 +33,15 @@ SIGNED_ONLY: Final = "authenticated-read"
 OWNER_ALONE: Final = "bucket-owner-full-control"
 SAME: Final = {OWNER_ALONE: "private", "bucket-owner-read": "private"}
 """ACLs that change nothing, because objects belong to the owner of the bucket."""
+
+
+def _policy_names(*needs: Needs) -> frozenset[str]:
+    actions = [action for action in Action if action.has_rules and action.rule.needs in needs]
+    return frozenset(action.policy_name(version) for action in actions for version in (None, ""))
+
+
+_READING: Final = _policy_names(Needs.READ_KEY, Needs.READ_PREFIX, Needs.READ_ALL)
+_WRITING: Final = _policy_names(Needs.WRITE_KEY, Needs.PUBLISH_KEY, Needs.UNLOCK_KEY)
 
 
 @lru_cache(1000)
@@ -56,6 +67,25 @@ def blocks(rights: Mapping[str, str]) -> frozenset[str]:
 
 def obeys_acls(rights: Mapping[str, str]) -> bool:
     return IGNORE_ACLS not in blocks(rights) and rights.get(OWNERSHIP) != ENFORCED
+
+
+def may_admit(rights: Mapping[str, str], bucket: str, sender: frozenset[str], *, write: bool) -> bool:
+    """Whether the bucket's ACL or policy could let a sender of another tenant read, or write. Resources, conditions,
+    Deny statements and the ACLs of objects are ignored. `sender` is as in `RequestedAction`."""
+    if obeys_acls(rights) and ("WRITE" if write else "READ") in CANNED[rights.get(ACL, "private")]:
+        return True
+    policy = policy_in(rights, bucket)
+    names = _WRITING if write else _READING
+    return policy is not None and any(
+        statement.effect == ALLOW and statement.is_about(sender) and any(map(statement.names, names))
+        for statement in policy.statements
+    )
+
+
+def principal_ids(cluster_id: str, caller: Caller) -> frozenset[str]:
+    """The ids by which a bucket's policy may name a signed request's sender."""
+    tenant = owner_of(cluster_id, caller.tenant)
+    return frozenset((tenant, f"{tenant}/{caller.user.hex()}"))
 
 
 def acl_of(head: Head) -> str:

@@ -13,6 +13,7 @@ principal     the sender of a request, and its grants
 credentials   finds the principal of a header, access key or token
 fresh         caches records for a few seconds
 tenants, users, groups, keys, links, shares   create, find and change these
+applications  finds or creates the user behind the keys for one bucket
 policies      stores policies, and builds a sender's layers
 builtin       the policies that every tenant has
 named_records  the base class of policies and groups

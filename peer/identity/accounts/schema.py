@@ -218,6 +218,15 @@ class IssuedKey(AccessKey):
     """A warning that some actions in the access key's policy have no effect."""
 
 
+class BucketKey(IssuedKey):
+    """A new access key that may read and write in one bucket."""
+
+    earlier: list[str] = []
+    """The user's other access keys for this bucket alone, the oldest first. They stay valid."""
+    made_with: str | UnsetType = UNSET
+    """The access key whose revocation also ends this one, if any."""
+
+
 class KeyToCreate(Struct):
     user: str = ""
     """For operators: the user who gets the access key."""

@@ -174,7 +174,8 @@ def test_a_key_gets_a_prefix_only_with_a_star(web: Web) -> None:
 
     def in_file(place: str) -> Ran:
         key = f'[keys.{web.name}]\nuser = "{web.name}"\nsecret-file = "secret"\n'
-        return web.apply(f"[users.{web.name}]\n{key}" + (place and f'read = "{web.name}/{place}"'))
+        user = f'[users.{web.name}]\ntenant = "operators"\n'
+        return web.apply(user + key + (place and f'read = "{web.name}/{place}"'))
 
     def prefixes() -> list[Any]:
         return sorted(key.grants[0].prefix for key in web.client.access_keys(user=web.name))

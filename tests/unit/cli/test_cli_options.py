@@ -91,6 +91,7 @@ UNSEEN = (
     r"(bench|chaos|status.* --watch).* --output",  # shows after work that is left out here
     r"events.* --record.* --output",  # a recording is JSON
     r"(user create|user passwd|node remove).* --yes",  # does not stand for a password or a name
+    r"mb .*--key.* --shards",  # needs a missing bucket: test_cli_bucket_key.py
     r"node remove.* --plan.* --confirm",  # only permits
     r"bucket lock (locked|.*--mode).* --enable|bucket lock box.* --no-default",  # it is so already
     r"backup restore.* --(yes|no-input|output)",  # need a backup: test_backup_restore_command.py

@@ -21,14 +21,22 @@ from tools.clikit.exits import PARTLY
 from tools.clikit.habits import NO_WILDCARDS
 from tools.clikit.limits import limits_text
 from tools.clikit.output import Column, Prose, Row, clean, emit, emit_one, shown, size_text, time_text, write
-from tools.clikit.rules import Case, needs
+from tools.clikit.rules import Case, excludes, needs, output
 from tools.clikit.session import BucketName, connect, note, split_target
 
 _A_BUCKET = Case("a bucket", lambda given: given["target"])
 
 
 @click.command()
+@excludes("--key", output("name"))
 @click.argument("bucket", type=BucketName())
+@click.option(
+    "--key",
+    "with_key",
+    is_flag=True,
+    envvar=[],  # scripts use ATOLL_KEY for other things
+    help="Also create an access key for this bucket alone, and print what an S3 client needs.",
+)
 @click.option(
     "--shards",
     type=click.IntRange(1, 1024),
@@ -36,8 +44,21 @@ _A_BUCKET = Case("a bucket", lambda given: given["target"])
 )
 @lists
 @connects
-def mb(bucket: str, shards: int | None) -> None:
-    """Create a bucket. It is no error if you have that bucket already."""
+def mb(bucket: str, with_key: bool, shards: int | None) -> None:
+    """Create a bucket, and with --key an access key for an application. It is no error if you have that bucket already.
+
+    The key may read and write in this bucket alone, and its secret is shown only now. Each run makes a further key, and
+    revokes none. If you are an operator, the key belongs to a new user BUCKET-app, so it outlives your own keys.
+
+    \b
+      atoll mb photos
+      atoll mb wiki --key
+      atoll mb shop --key -o json > shop.json
+    """
+    if with_key:
+        from tools.cli.data.bucket_key import make_with_key  # imported here: `ls` does not need it
+
+        return make_with_key(bucket, shards)
     with connect() as client:
         new = client.create_bucket(bucket, shards=shards)
     if current().output != "table":

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any
+import shlex
+from typing import Annotated, Any, Final
 
 from msgspec import UNSET, Struct, UnsetType
 
@@ -15,14 +16,29 @@ from peer.gateway.api.declare import route
 from peer.gateway.api.paging import MAX_PAGE_SIZE, After, Limit, Next, decode_cursor, encode_cursor
 from peer.identity.access.actions import Action
 from peer.identity.access.identity import check_policy, warning_about
+from peer.identity.access.rules import may_admit, principal_ids
 from peer.identity.access.vocabulary import LIST_KEYS, MAKE_KEY, REVOKE_KEY
 from peer.identity.accounts import records
-from peer.identity.accounts.keys import Given, Made
+from peer.identity.accounts.applications import application_user
+from peer.identity.accounts.keys import Given, Issued, Made
 from peer.identity.accounts.policies import is_within, narrowing, need_within
-from peer.identity.accounts.schema import AccessKey, GivenKey, Grant, IssuedKey, KeyToCreate, KeyToGive, shown
+from peer.identity.accounts.schema import (
+    AccessKey,
+    BucketKey,
+    GivenKey,
+    Grant,
+    IssuedKey,
+    KeyToCreate,
+    KeyToGive,
+    shown,
+)
 from peer.identity.accounts.tables import in_batches
+from peer.objects.callers import Caller
+from peer.objects.heads import Bucket
 
 AccessKeyId = Annotated[str, about("The access key, without its secret.")]
+_TOO_MANY: Final = "TooManyKeys: a user can have at most 100 access keys."
+_UNUSABLE: Final = "UnusableGrant: a grant names a bucket of another tenant, which does not admit the user."
 
 
 class AccessKeys(Struct):
@@ -72,7 +88,7 @@ async def list_keys(
 
 @route(
     "POST /v1/keys", "change_account", Action.Authenticated, status=201, what="the key",
-    errors=[404, (409, "TooManyKeys: a user can have at most 100 access keys.")],
+    errors=[404, (409, f"{_TOO_MANY} {_UNUSABLE}")],
 )  # fmt: skip
 async def create_key(call: Call, body: KeyToCreate) -> IssuedKey:
     """Create an access key, with which programs act for you. Operators may create one for somebody else."""
@@ -81,24 +97,47 @@ async def create_key(call: Call, body: KeyToCreate) -> IssuedKey:
     call.audit("key.create", body.user or call.principal.name)
     call.context.gate.need_undenied(call.principal, MAKE_KEY, call)
     owner = await _owner(call, body.user)
-    if call.principal.access_key:
-        sender_key = await accounts.keys.get(call.principal.access_key)
-        until_us = until_us or sender_key.until_us
-        if sender_key.until_us and until_us > sender_key.until_us:
-            raise Denied(
-                f"access key {sender_key.id} expires, and cannot make a key that expires later; sign in instead"
-            )
+    until_us = await _expiry(call, until_us)
     if body.policy is not None:
         check_policy(body.policy)
     policies = await accounts.policies.checked(owner.tenant, body.policies)
     limits = narrowing(call.principal, owner.tenant, policies, body.policy or "")
-    limits = limits._replace(made_with=call.principal.made_with(owner.id))
-    issued = await accounts.keys.create(
-        owner.id, body.label, until_us, _grants(body.grants), unlock=body.unlock, narrowing=limits
-    )
-    await accounts.keys.confirm_made(issued.key, call.principal)
-    call.audit("key.create", f"{issued.key.id} of {owner.name}")
+    grants = _grants(body.grants)
+    await _need_usable(call, owner, grants)
+    issued = await _issue(call, owner, body.label, until_us, grants, limits, unlock=body.unlock)
     return _entry(IssuedKey, issued.key, owner.name, secret_key=issued.secret, warning=_warning(body.policy))
+
+
+@route(
+    "POST /v1/buckets/{bucket}/keys", "change_account", Action.CreateBucket, status=201, in_tenant=True,
+    errors=[(409, f"{_TOO_MANY} UserDisabled: the user that was made for this bucket is disabled.")],
+)  # fmt: skip
+async def create_bucket_key(call: Call, bucket: str) -> BucketKey:
+    """Create an access key that may read and write in this bucket alone.
+
+    The key is your own, unless you are an operator. Then it belongs to a user without a password in the bucket's tenant,
+    who is created the first time, so it outlives your account. Either way it expires with the key that sends the request.
+    A sender who may create no key is refused even if the bucket is missing.
+    """
+    accounts, principal = call.context.accounts, call.principal
+    call.audit("key.create", f"for bucket {bucket}")
+    call.context.gate.need_undenied(principal, MAKE_KEY, call)
+    owner = None if principal.operator else await _owner(call, "")
+    limits, until_us = narrowing(principal, principal.caller.tenant), await _expiry(call, 0)
+    try:
+        record = await call.objects.buckets.find(bucket)
+    except NotFound:
+        call.audited = None  # no failure: `atoll mb --key` asks before it creates the bucket
+        raise
+    if owner is None:
+        owner, is_new = await application_user(accounts.users, record)
+        if is_new:
+            await call.write_audit_row("user.create", owner.name, f"for the keys of bucket {bucket}")
+    earlier = await _keys_for_bucket(call, owner, bucket)
+    grants = [records.Grant(bucket, "", read=True, write=True)]
+    key, secret = await _issue(call, owner, f"bucket {bucket}", until_us, grants, limits)
+    maker = key.narrowing.made_with and key._replace(number=key.narrowing.made_with).id
+    return _entry(BucketKey, key, owner.name, secret_key=secret, earlier=earlier, made_with=maker or UNSET)
 
 
 @route(
@@ -106,7 +145,7 @@ async def create_key(call: Call, body: KeyToCreate) -> IssuedKey:
     errors=[(
         409,
         "KeyTaken: the id is that of the root key, of another user's key, or of a key that differs. KeyRevoked: the"
-        " key was revoked. TooManyKeys: the user has 100 access keys.",
+        f" key was revoked. {_TOO_MANY} {_UNUSABLE} That is not checked with `replace`.",
     )],
 )  # fmt: skip
 async def give_key(call: Call, access_key: AccessKeyId, body: KeyToGive) -> GivenKey:
@@ -138,6 +177,9 @@ async def give_key(call: Call, access_key: AccessKeyId, body: KeyToGive) -> Give
             if await accounts.users.of_login(body.user) is None:  # else user and key were created just now
                 raise
     owner = await accounts.users.find(body.user)
+    # A file of `atoll apply` is planned before it moves its users and buckets, and a repeat must change nothing.
+    if rights is not None and not body.replace and await accounts.keys.cached(access_key) is None:
+        await _need_usable(call, owner, rights[0])
     sender_until_us = (await accounts.keys.get(sender_key)).until_us if sender_key else 0
     if body.policies is not None:
         given = given._replace(policies=await accounts.policies.checked(owner.tenant, body.policies))
@@ -189,6 +231,88 @@ async def _owner(call: Call, name: str) -> records.User:
         raise Invalid("the root key belongs to no user; name the user whose keys you mean", code="NotAUser")
     principal.need_user()
     return await users.get(principal.caller.user)
+
+
+async def _expiry(call: Call, until_us: int) -> int:
+    """When a new key expires: at `until_us`, or for 0 with the sender's key. Denies a later time than that."""
+    if not call.principal.access_key:
+        return until_us
+    sender_key = await call.context.accounts.keys.get(call.principal.access_key)
+    if sender_key.until_us and until_us > sender_key.until_us:
+        raise Denied(
+            f"access key {sender_key.id} expires, and cannot make a key that expires later; sign in instead"
+        )
+    return until_us or sender_key.until_us
+
+
+async def _issue(
+    call: Call, owner: records.User, label: str, until_us: int, grants: list[records.Grant] | None,
+    limits: records.Narrowing, *, unlock: bool | None = None,
+) -> Issued:  # fmt: skip
+    keys = call.context.accounts.keys
+    limits = limits._replace(made_with=call.principal.made_with(owner.id))
+    issued = await keys.create(owner.id, label, until_us, grants, unlock=unlock, narrowing=limits)
+    await keys.confirm_made(issued.key, call.principal)
+    call.audit("key.create", f"{issued.key.id} of {owner.name}")
+    return issued
+
+
+async def _keys_for_bucket(call: Call, owner: records.User, bucket: str) -> list[str]:
+    """The user's valid keys for this bucket alone, as far as the sender may list them."""
+    try:
+        call.context.gate.need_undenied(call.principal, LIST_KEYS, call)
+    except Denied:
+        return []
+    keys, now_us = await call.context.accounts.keys.of(owner.id), call.context.replica.env.wall_us()
+    return [
+        key.id
+        for key in sorted(keys, key=lambda key: key.created_us)
+        if {grant.bucket for grant in key.grants or ()} == {bucket}
+        and not 0 < key.until_us <= now_us
+        and is_within(key, call.principal)
+    ]
+
+
+async def _need_usable(call: Call, owner: records.User, grants: list[records.Grant] | None) -> None:
+    """Refuse a grant for another tenant's bucket, unless a share, its policy or its ACL may admit the user."""
+    caller = Caller(owner.tenant, owner.id)
+    sender = principal_ids(call.context.replica.epoch.cluster_id, caller)
+    for grant in grants or ():
+        if not grant.bucket:
+            continue
+        try:
+            bucket, rights = await call.context.gate.look(grant.bucket)
+        except NotFound:
+            continue  # the user's tenant may yet create it
+        if bucket.tenant == owner.tenant or await call.context.accounts.shares.into(caller, bucket):
+            continue
+        for verb, is_granted in ((records.WRITE, grant.write), (records.READ, grant.read)):
+            if is_granted and not may_admit(rights, bucket.name, sender, write=verb == records.WRITE):
+                raise Conflict(
+                    await _why_unusable(call, owner, bucket, verb), code="UnusableGrant", status=409
+                )
+
+
+async def _why_unusable(call: Call, owner: records.User, bucket: Bucket, verb: str) -> str:
+    """Only operators learn whose the bucket is."""
+    name, problem = bucket.name, f"the key could not {verb} in bucket {bucket.name!r}"
+    if not call.principal.operator:
+        return (
+            f"{problem}, which is another tenant's; ask its owner to share it with you first, or get a bucket of your"
+            " own with `atoll mb NAME --key`"
+        )
+    tenants = [await call.context.accounts.tenants.get(id) for id in (bucket.tenant, owner.tenant)]
+    of_bucket, of_user = (shlex.quote(tenant.name) if tenant else "(deleted)" for tenant in tenants)
+    user = shlex.quote(owner.name)
+    moves = (
+        f"give the bucket to the user's tenant with `atoll bucket set {name} --tenant {of_user}`, or let the user into"
+        f" all buckets of the other with `atoll user set {user} --tenant {of_bucket}`"
+    )
+    if bucket.tenant == call.principal.caller.tenant:
+        moves = f"`atoll mb {name} --key` makes a key that can. Otherwise {moves}"
+    return (
+        f"{problem}, which belongs to tenant {of_bucket}, while user {user} is in tenant {of_user}; {moves}"
+    )
 
 
 async def find_key(call: Call, access_key: str) -> tuple[records.AccessKey, str]:

@@ -159,6 +159,7 @@ def calls(bucket: str) -> list[tuple[str, str, str, bytes | None, dict[str, str]
         ("PUT", one, "", b"{}", {}, 200),
         ("PUT", one, "", b"{", {}, 400),
         ("GET", one, "", None, {}, 200),
+        ("POST", f"{one}/keys", "", None, {}, 201),
         ("GET", "/v1/buckets", "", None, {}, 200),
         ("GET", "/v1/buckets", "?x=1", None, {}, 400),
         ("GET", "/v1/buckets", "?tenant=operators", None, {}, 200),

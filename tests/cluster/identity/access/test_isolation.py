@@ -170,6 +170,7 @@ TABLE: dict[str, tuple[Try, ...]] = {
     "DELETE /v1/shares/{share}": (Try(OWN, path="/v1/shares/<link>"),),
     "GET /v1/buckets": (Try(OWN, narrowed=200), Try(OWN, "?tenant=<user>")),
     "PUT /v1/buckets/{bucket}": (contents(),),
+    "POST /v1/buckets/{bucket}/keys": (contents(), Try(OPERATORS, "?tenant=<tenant>")),
     "GET /v1/buckets/{bucket}": (contents(narrowed=200),),
     "PATCH /v1/buckets/{bucket}": (Try(OPERATORS), contents(body={"title": "stolen"})),
     "DELETE /v1/buckets/{bucket}": (contents(),),
@@ -709,6 +710,7 @@ OUTSIDE = {
     "GET /v1/buckets/{bucket}": 200,
     "GET /v1/buckets/{bucket}/versioning": 200,
     "GET /v1/shares": 404,
+    "POST /v1/buckets/{bucket}/keys": 404,
     # These have an error for each object.
     **dict.fromkeys(("POST /v1/buckets/{bucket}/delete", BATCH_GET, BATCH_PUT), 200),
     CREATES: 409,

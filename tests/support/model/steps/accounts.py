@@ -81,12 +81,13 @@ def delete_group(run: Run, tenant: str):
 
 @step(keys=5)
 def limit_key(run: Run, bucket: Bucket, folder: str, user: str, right: Literal["write", "read"]):
-    need(run.ref.works(run.ref.senders[user]))
+    sender = run.ref.senders[user]
+    need(run.ref.works(sender) and sender.user.tenant == bucket.tenant)
     grant = Grant(bucket.name, folder, right == "write")
     credentials = run.new_key(
         user, grants=[{"bucket": bucket.name, "prefix": folder, "read": True, "write": grant.write}]
     )
-    run.ref.senders["limited"] = Sender(run.ref.senders[user].user, credentials, grant)
+    run.ref.senders["limited"] = Sender(sender.user, credentials, grant)
 
 
 @step(keys=2)

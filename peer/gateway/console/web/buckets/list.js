@@ -8,9 +8,10 @@ import { quoted } from "../core/shell.js";
 import { signal } from "../core/signal.js";
 import { ask, at, query, request, user } from "../link/api.js";
 import { field } from "../ui/dialog.js";
-import { PLAIN } from "../ui/fields.js";
+import { PLAIN, tick } from "../ui/fields.js";
 import { fail } from "../ui/toast.js";
 import { waiting } from "../ui/waiting.js";
+import { giveKey } from "./application.js";
 import { planned } from "./change.js";
 import { marks, markWords, used } from "./facts.js";
 import { readBuckets } from "./known.js";
@@ -40,12 +41,13 @@ async function create(name, tenant) {
 
 /** Makes a bucket with exactly the name that is typed, as programs need it. Resolves to it.
  * @param {boolean} all For any tenant. @param {() => Bucket[]} listed */
-function newBucket(all, listed) {
-  const [typed, owner] = [signal(""), signal("")];
+async function newBucket(all, listed) {
+  const [typed, owner, keyed] = [signal(""), signal(""), signal(false)];
   const rule = "3 to 63 small letters, digits, dots and hyphens. No other tenant can have the same name.";
   const form = [
     field("Name", typed, { ...PLAIN, autofocus: true }, rule),
     all && field("Tenant", owner, { ...PLAIN, placeholder: "your own" }, "Only its users see the files."),
+    tick("Also make an access key for an application", keyed, "The key may read and write in this bucket alone."),
   ];
   const tenant = () => owner.value.trim();
   const plan = () => {
@@ -54,9 +56,14 @@ function newBucket(all, listed) {
     if (listed().some((one) => one.name === name)) return { wrong: `The bucket ${name} exists already.` };
     const says = [`The bucket ${name} is made, private and empty. It keeps no old versions until you turn that on.`];
     const give = tenant() && ` && atoll bucket set ${name} --tenant ${quoted(tenant())}`;
-    return { says, json: {}, command: `atoll mb ${name}${give}` };
+    if (!keyed.value) return { says, json: {}, command: `atoll mb ${name}${give}` };
+    says.push("Then you see its access key, and all else that an S3 client needs.");
+    return { says, json: {}, command: give ? "" : `atoll mb ${name} --key` };
   };
-  return planned({ title: "New bucket", form, does: "Create" }, plan, () => create(typed.value.trim(), tenant()));
+  const look = { title: "New bucket", form, does: "Create" };
+  const made = await planned(look, plan, () => create(typed.value.trim(), tenant()));
+  if (made && keyed.value) await giveKey(made.name, tenant());
+  return made;
 }
 
 /** @param {boolean} all Of all tenants. @param {(name: string) => string} href The address of a bucket's settings. */
