@@ -30,14 +30,16 @@ _NAMED = Case("KEY", lambda given: given["given"] is not None)
 def key() -> None:
     """Create and manage access keys. With a key, a program acts for a user, in S3 and in the HTTP API.
 
+    A key reaches the buckets of its user's tenant. These examples are for operators; other users leave out --user.
+
     \b
-      atoll key create --label backup --for 365d
-      atoll key create --read photos --write photos/incoming/
-      atoll key create loki --secret-file loki.txt --user monitoring
-      atoll key create --policy backup
-      atoll key check KEY GetObject photos/a.jpg
-      atoll key list
-      atoll key revoke KEY
+      atoll mb wiki --key          # a bucket, and a key for it alone
+      atoll user create nas --tenant operators --no-password
+      atoll key create --user nas --label backup --for 365d --policy backup
+      atoll key create --user nas --read photos --write photos/incoming/
+      atoll key create old-key --secret-file secret.txt --user nas
+      atoll key list --all
+      atoll key revoke old-key
     """
 
 
@@ -102,7 +104,7 @@ def create(
     """Create an access key. Its secret is shown only now.
 
     Without --read, --write, --read-only and a policy it may do everything that the user may. `-o json` prints the form that
-    --credentials-file reads.
+    --credentials-file reads. For an application with a bucket of its own, `atoll mb BUCKET --key` is simpler.
 
     Operators can choose the KEY and its secret, so that a program can keep its existing credentials. Do not use
     --access-key for that: it names the key with which this command signs in.
@@ -211,8 +213,8 @@ def check(checked: str, action: str, target: str | None) -> None:
     ACTION is written as in a policy, with or without `s3:`. For a listing, what follows the bucket is the prefix.
 
     \b
-      atoll key check loki PutObject logs/today.txt
-      atoll key check loki s3:ListBucket logs/2026/
+      atoll key check KEY PutObject photos/a.jpg
+      atoll key check KEY s3:ListBucket photos/2026/
     """
     bucket, name = ("", "") if target is None else split_target(target.removeprefix("arn:aws:s3:::"))
     with connect() as client:

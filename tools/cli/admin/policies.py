@@ -50,9 +50,10 @@ def policy() -> None:
     bucket see `atoll bucket policy`. --tenant is required for a name that another tenant has.
 
     \b
-      atoll policy set home home.json --tenant team
-      atoll user set ann --policy home
-      atoll key create --policy backup
+      atoll tenant create family
+      atoll policy set home home.json --tenant family
+      atoll user create kim --tenant family --policy home
+      atoll key create --user kim --policy readonly
     """
 
 
@@ -122,8 +123,9 @@ def group() -> None:
     --tenant is required for a name that another tenant has.
 
     \b
-      atoll group set staff --policy home --tenant team
-      atoll user set ann --group staff
+      atoll tenant create office
+      atoll group set staff --policy readonly --tenant office
+      atoll user create lea --tenant office --group staff
     """
 
 

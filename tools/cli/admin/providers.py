@@ -51,6 +51,7 @@ def provider() -> None:
     for temporary keys.
 
     \b
+      atoll tenant create acme
       atoll provider set company --issuer https://id.example.org --client-id atoll --secret-file secret.txt \\
           --label "Example ID" --rule group=admins,role=operator --rule group=staff,tenant=acme
       atoll doctor

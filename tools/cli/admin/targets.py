@@ -18,7 +18,7 @@ def target() -> None:
     \b
       atoll target create hooks https://example.org/atoll
       atoll target test hooks
-      atoll bucket notify photos --to hooks --events put
+      atoll bucket notify photos --to hooks --events put --suffix .jpg
     """
 
 

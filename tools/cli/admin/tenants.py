@@ -27,8 +27,9 @@ def tenant() -> None:
 
     \b
       atoll tenant create team --quota 500GB
-      atoll user create ann --tenant team
-      atoll user set bob --tenant team
+      atoll user create ben --tenant team
+      atoll user create eva
+      atoll user set eva --tenant team     # moves her, but not her buckets
     """
 
 

@@ -28,6 +28,9 @@ _LAPSED = "lapsed: no key or link works until the next sign-in"
 def user() -> None:
     """Create and manage users. These commands are for operators.
 
+    A new user gets a tenant of her own, and does not see your buckets. To connect an application, use
+    `atoll mb BUCKET --key` instead.
+
     \b
       atoll user create ann --email ann@example.org     # asks for a password
       atoll key create --user ann                       # for her programs

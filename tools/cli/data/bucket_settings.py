@@ -272,6 +272,7 @@ def website(name: str, publish: bool, index: str | None, error: str | None, remo
     `atoll bucket setting BUCKET website` sets redirects, or a website without changing the policy.
 
     \b
+      atoll mb blog
       atoll sync ./site blog
       atoll bucket website blog --publish
     """
