@@ -28,6 +28,7 @@ ADD_FRAGMENT_REFS, LOCATE, CODED, CONFIRM, READ_RANGE = 33, 34, 35, 36, 37
 WAKE = 38
 INFO, WORKERS, LOG, HOLDS, HISTORY, METRICS = 40, 41, 42, 43, 44, 45
 TRACE = 94
+KEY_USE = 47
 RATE = 48
 CLOCK = 49
 COPY_DIGESTS, COPY_LEAVES, COPY_LIST, COPY_FETCH, COPY_MARKS = 50, 51, 52, 53, 54
@@ -776,6 +777,18 @@ class History(Request[Items[Array]], code=HISTORY, grows=True):
     """Asks for the samples of the last hour that are later than `after`, oldest first."""
 
     after: f.Count
+
+
+class KeyUseOk(Record, code=OK):
+    days: Sequence[int]  # since 1970, for each key; 0 without a note
+    began_us: int  # when the replier's notes began
+    gap_us: int  # uses up to this time may be missing
+
+
+class KeyUse(Request[KeyUseOk], code=KEY_USE, grows=True):
+    """Asks when the replier last served each access key, given as its user's id and its number."""
+
+    keys: f.Keys
 
 
 Family = tuple[str, str, str, list[tuple[str, dict[str, str], float]]]  # name, help, type, samples

@@ -59,6 +59,8 @@ _WHAT = {
     b"upkeep/walk": "how far its buckets were looked after",
     b"probation": "how long all members have run this version",
     b"growth": "the used space of the last days",
+    b"journal/": "its journal",
+    b"key use/": "when access keys were last used",
     b"alerts": "what the operator was last told",
     b"access/widened": "which policies to point out after an upgrade",
 }
@@ -108,7 +110,7 @@ def items(rows: RowStore, prefix: bytes, limit: int) -> list[tuple[bytes, bytes]
 
 
 def check(rows: RowStore) -> None:
-    """Verify the checksum of every row of `meta` (META-2): about a thousand small ones. Raises Corrupt for the first
+    """Verify the checksum of every row of `meta` (META-2): some thousand small ones. Raises Corrupt for the first
     damaged one."""
     start = b""
     while page := rows.scan(TABLE, start, b"\xff" * 256, _PAGE):

@@ -45,9 +45,12 @@ from peer.health.status.timeline.events import Events
 from peer.health.status.timeline.growth import Sampler
 from peer.health.status.timeline.health_journal import HealthJournal
 from peer.health.status.timeline.history import History
+from peer.health.status.timeline.journal import PREFIX as JOURNAL
 from peer.health.status.timeline.journal import WARNING, ClusterJournal, Journal
 from peer.health.status.timeline.reporter import Reporter
 from peer.health.status.workers import WorkersView
+from peer.identity.accounts.key_use import PREFIX as KEY_USE
+from peer.identity.accounts.local_notes import LocalNotes
 from peer.identity.accounts.service import AccountOptions
 from peer.network.rpc.bulkclient import BulkClient
 from peer.network.rpc.bulkserver import BulkServer
@@ -338,7 +341,7 @@ class Assembly:
     def _status(self) -> None:
         """Build the parts that report on this peer and the cluster, and connect `changes`."""
         config = self._config
-        self.journal = Journal(self.env.wall_us, self.replica.identity.boot)
+        self.journal = Journal(self.env.wall_us, self.replica.identity.boot, self._local_notes(JOURNAL))
         self.reporter = Reporter(self.journal, self.replica.epochs.current, self.me)
         self.requests = Requests("api", OPERATIONS)
         self.s3_requests = Requests("s3", S3_OPERATIONS)
@@ -378,6 +381,9 @@ class Assembly:
         self.reporter.on_damage, self.running.damage_found_s = damage_log.note, lambda: damage_log.found_s
         self.running.growth = lambda: self.sampler.samples
         self.changes.connect(self.core, self.sources, self.peers, self.events, self.reporter)
+
+    def _local_notes(self, prefix: bytes) -> LocalNotes:
+        return LocalNotes(prefix, self.rows, self.rows.defer, self.cluster_keys.sealer)
 
     def _fitness(self) -> Fitness:
         if self.cluster.inactive_reasons():
@@ -421,6 +427,7 @@ class Assembly:
         layer = self.layer = ObjectLayer(self.core, options)
         objects, accounts = layer.objects, layer.accounts
         self.accounts, self.backups = accounts, layer.backups
+        accounts.key_use.resume(self._local_notes(KEY_USE))
         self.keys = running.keys = objects.keys
         self._masters.on_reload = self.cluster_keys.follow_masters
         self.keys.on_checked = partial(self.cluster_keys.follow_masters, checked=True)

@@ -115,6 +115,7 @@ class ObjectLayer:
         core.healing.workers.expect(*self._system_workers, self.backups.worker, accounts.counting)
         core.is_founding = lambda: objects.keys.founding
         core.on_epoch.append(lambda _: accounts.counting.wake())
+        core.on_epoch.append(accounts.key_use.follow)
         core.on_workers.append(self._start_workers)
 
     def _start_workers(self) -> None:

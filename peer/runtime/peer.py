@@ -426,6 +426,7 @@ class Peer:
         await asyncio.to_thread(parts.disk.close)
         await asyncio.to_thread(parts.files.close)
         if self._replica.identity.confirmed:
+            parts.accounts.key_use.stop()  # the commit below stores all notes (NOTE-1)
             # Shrinking changes pages without a new commit number. Every earlier copy of the log must lack the last one.
             with suppress(Unavailable):
                 parts.rows.commit([], lambda _: None)

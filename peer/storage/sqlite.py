@@ -90,6 +90,7 @@ class SqliteRows:
         self._grouping = threading.RLock()  # while it is held, the writer takes nothing from the queue
         self._queue: list[_Batch] = []
         self._queued_bytes = 0
+        self._deferred: dict[tuple[str, bytes | int], Write] = {}
         self._refused: list[_Batch] = []  # beyond the bound: they fail after all earlier batches (ROW-8)
         self._last_group = 0  # batches
         self._stalled = False  # nothing commits before each failed batch's `done` was called (ROW-5)
@@ -215,6 +216,13 @@ class SqliteRows:
                 self._counts["refused"] += 1
             else:
                 self._enqueue(_Batch(writes, done, least_format), size)
+
+    def defer(self, write: Write) -> None:
+        """Add a write to the next transaction that has room for it, without causing one. It replaces a deferred write of
+        the same key; the caller bounds the number of keys. It is lost if no commit follows."""
+        table, key, _ = write
+        with self._lock:
+            self._deferred[table, key] = write
 
     def together(self) -> AbstractContextManager[object]:
         """The batches that are queued in this context share a transaction."""
@@ -347,7 +355,7 @@ class SqliteRows:
                 self._padding.extend()
             self._readahead.read(may_restart=not self._writer.wal_bytes)
         idle = self._log.checkpointer.idle
-        error = self._attempt(group)
+        error = self._attempt_with_deferred(group) if self._deferred else self._attempt(group)
         if isinstance(error, Full) and self._space.release():
             error = self._attempt(group)
         if isinstance(error, Full) and self._log.restart():
@@ -379,6 +387,18 @@ class SqliteRows:
         except RuntimeError:  # the loop is closed; close() comes next
             log.warning("%d commits ended after their event loop was closed", len(group))
             self._stalled = False
+
+    def _attempt_with_deferred(self, group: list[_Batch]) -> Full | ReadOnly | None:
+        """As `_attempt`. Deferred writes never make a group fail, or use the last space: they wait for a later one."""
+        if self.exhausted or self._log.is_space_scarce:
+            return self._attempt(group)
+        with self._lock:
+            deferred, self._deferred = self._deferred, {}
+        if self._attempt([_Batch(list(deferred.values()), lambda _: None), *group]) is None:
+            return None
+        with self._lock:
+            self._deferred = deferred | self._deferred
+        return self._attempt(group)
 
     def _attempt(self, group: list[_Batch], again: bool = True) -> Full | ReadOnly | None:
         """Commit the group and return None. If the disk is full or read-only, roll it back and return the error.

@@ -55,6 +55,7 @@ def test_an_operator_revokes_the_key_of_another_user(cluster: ClusterWorld, buck
         page.get_by_role("button", name=f"What to do with {ann}").click()
         page.get_by_role("menuitem", name="Access keys").click()
         assert key in until(page, f"everything that {ann} may do", "dialog")
+        assert "never used" in page.get_by_role("dialog").inner_text()
         assert not violations(page)
         by_key = {"Authorization": f"Bearer {key}:{issued['secret_key']}"}
         child = cluster.call("POST", "/v1/keys", b"{}", by_key).json["access_key"]

@@ -454,7 +454,7 @@ def test_only_stored_secrets_are_opened_with_former_cluster_keys() -> None:
     """Goal: a token that a client presents is opened by `open_token`, so that it ends when the key is replaced."""
     accounts = (
         f"identity/accounts/{name}.py"
-        for name in ("keys", "links", "providers", "signin/factors", "signin/proofs")
+        for name in ("keys", "links", "local_notes", "providers", "signin/factors", "signin/proofs")
     )
     assert_none(
         users_of(

@@ -49,7 +49,10 @@ def changes_in(journal: Iterable[Entry]) -> Iterator[Entry]:
 def histories(journal: Sequence[Entry], observer: str) -> dict[str, list[Entry]]:
     """By peer name, the state changes that `observer` saw, oldest first. A peer without any gets its start instead."""
     seen: dict[str, list[Entry]] = {}
-    for entry in changes_in(entry for entry in journal if entry.node == observer):
+    own = [entry for entry in journal if entry.node == observer]
+    # What it saw before its last start is outdated: it has missed the changes while it was down.
+    start = max((at for at, entry in enumerate(own) if entry.code == "started"), default=0)
+    for entry in changes_in(own[start:]):
         if entry.code in STATE_AFTER:
             seen.setdefault(entry.about, []).append(entry)
     return {entry.node: [entry] for entry in journal if entry.code == "started"} | seen

@@ -126,8 +126,17 @@ class KeyInfo(Record):
     """From `create_access_key`: a warning that some actions in the key's policy have no effect."""
     lapsed: bool = False
     """True if the key has stopped working until its user signs in again. Only `access_keys` sets this field."""
+    last_used: str | None = None
+    """The last day (UTC) on which the key is known to have been used, such as "2027-01-09". Only `access_keys` sets this
+    field and the next two."""
+    last_used_exact: bool | None = None
+    """True if a later use is ruled out. Without `last_used`, the key was then never used."""
+    unused_since: str | None = None
+    """If `last_used` is not exact: the first day from which a use is ruled out, if there is one."""
 
-    _IF_SET = ("policies", "policy", "made_by", "secret_key", "lapsed")
+    _IF_SET = (
+        "policies", "policy", "made_by", "secret_key", "lapsed", "last_used", "last_used_exact", "unused_since",
+    )  # fmt: skip
     _READ_ONLY = ("warning",)
 
     @staticmethod

@@ -120,6 +120,8 @@ class Call(Generic[ContextT_co]):  # noqa: UP046 - `context` never changes, but 
     def act_for(self, principal: Principal) -> None:
         """Record `principal` as the sender. This grants no access: only a permit does."""
         self.principal = principal
+        if principal.issuer is not None and not principal.session:
+            self.context.accounts.key_use.note(principal.issuer)
 
     def need(
         self, action: Action, bucket: str = "", key: bytes = b"", version: str | None = None, params: Params = NO_PARAMS

@@ -14,6 +14,8 @@ credentials   finds the principal of a header, access key or token
 fresh         caches records for a few seconds
 tenants, users, groups, keys, links, shares   create, find and change these
 applications  finds or creates the user behind the keys for one bucket
+key_use       the day on which each access key was last used
+local_notes   stores that, and the peer's journal, without waking a disk
 policies      stores policies, and builds a sender's layers
 builtin       the policies that every tenant has
 named_records  the base class of policies and groups

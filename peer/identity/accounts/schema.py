@@ -207,6 +207,13 @@ class AccessKey(Struct, kw_only=True):
     with it."""
     lapsed: bool | UnsetType = UNSET
     """Present, and true, if the access key does not work until its user signs in again. Only in lists."""
+    last_used: Annotated[str, about(format="date")] | UnsetType = UNSET
+    """The last day (UTC) on which the access key is known to have been used; absent if none is known. Only in lists."""
+    last_used_exact: bool | UnsetType = UNSET
+    """True if a later use is ruled out. Without `last_used`, the access key was then never used. False while a peer does
+    not answer, or if records are missing, as after a crash. Only in lists."""
+    unused_since: Annotated[str, about(format="date")] | UnsetType = UNSET
+    """If `last_used_exact` is false: the first day from which a use is ruled out, if there is one. Only in lists."""
 
 
 class IssuedKey(AccessKey):

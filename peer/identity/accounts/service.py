@@ -10,6 +10,7 @@ from peer.identity.accounts.audit import Audit
 from peer.identity.accounts.credentials import Credentials
 from peer.identity.accounts.fresh import RecordCache
 from peer.identity.accounts.groups import Groups
+from peer.identity.accounts.key_use import KeyUse
 from peer.identity.accounts.keys import AccessKeys
 from peer.identity.accounts.links import Links
 from peer.identity.accounts.mail.notices import Notices
@@ -74,6 +75,7 @@ class Accounts:
         self.providers = Providers(replica, sealer)
         self.policies = Policies(env, self.tables, self.tenants, self.groups, self.providers)
         self.keys = AccessKeys(replica, self.tables, sealer)
+        self.key_use = KeyUse(replica)
         self.applied = AppliedFiles(self.tables, sealer)
         self.sessions = Sessions(
             env, self.tables, idle_s=options.session_idle_s, lifetime_s=options.session_most_s

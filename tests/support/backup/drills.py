@@ -346,7 +346,10 @@ def survey(world: ClusterWorld, known: Secrets) -> dict[str, Any]:
     with world.client() as client:
         seen |= {f"user {one.name}": one.to_json() | {"signed_in": None} for one in client.users()}
         seen |= {f"tenant {one.name}": one.to_json() for one in client.tenants() if one.name == "acme"}
-        seen |= {f"key {one.access_key}": one.to_json() for one in client.access_keys(everybody=True)}
+        no_use = dict.fromkeys(("last_used", "last_used_exact", "unused_since"))  # backups do not have it
+        seen |= {
+            f"key {one.access_key}": one.to_json() | no_use for one in client.access_keys(everybody=True)
+        }
         seen |= {
             f"bucket {name}": client.bucket(name).to_json()
             for name in ("photos", "odd", "vault", "sealed", "empty")

@@ -110,6 +110,7 @@ VALID: dict[int, list[Any]] = {
     m.METRICS: [0],
     m.CLOCK: [0, True],
     m.WORKERS: [0, "pause", ["scrub"], 0],
+    m.KEY_USE: [0, [KEY]],
     m.RATE: [0, 1, 1_000_000],
     m.HOLDS: [0, [NAME]],
     m.LOG: [0, 0, 0, 10],

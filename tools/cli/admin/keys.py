@@ -153,17 +153,23 @@ def create(
 @lists
 @connects
 def list_keys(user: str | None, everybody: bool) -> None:
-    """List your access keys."""
+    """List your access keys, with the day (UTC) on which each was last used."""
     with connect() as client:
         infos = client.access_keys(user=user, everybody=everybody)
     columns = [
         Column("KEY", lambda row: row["access_key"]),
         Column("USER", lambda row: row["user"]),
         Column("EXPIRES", _expires),
+        Column("LAST USED", _last_used),
         Column("ALLOWS", lambda row: _allowed(KeyInfo.from_json(row))),
         Column("LABEL", lambda row: Prose(row["label"])),
     ]
     emit((info.to_json() for info in infos), columns, lambda row: str(row["access_key"]))
+    if current().output == "table" and not all(info.last_used_exact or info.unused_since for info in infos):
+        note(
+            "some keys may have been used later than shown: a peer does not answer or has an earlier version (see"
+            " `atoll status`), or records were missing until today, as after an upgrade, a crash or the removal of a disk"
+        )
 
 
 @key.command()
@@ -259,6 +265,14 @@ def _expires(row: Row) -> str:
     if row.get("lapsed"):
         return "lapsed until its user signs in"
     return time_text(moment) if moment else "never"
+
+
+def _last_used(row: Row) -> str:
+    day, unused_since = row.get("last_used"), row.get("unused_since")
+    if row.get("last_used_exact"):
+        return day or "never"
+    known = [day and f"{day} or later", unused_since and f"not since {unused_since}"]
+    return ", ".join(filter(None, known)) or "unknown"
 
 
 def _allowed(info: KeyInfo) -> str:

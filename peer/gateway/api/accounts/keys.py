@@ -9,7 +9,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 from atoll.errors import Conflict, Denied, Invalid, NotFound, invalid_argument
 from peer.base.shapes import about
-from peer.base.times import iso_time
+from peer.base.times import DAY_US, iso_time
 from peer.gateway.api.arguments import time_us
 from peer.gateway.api.context import Call
 from peer.gateway.api.declare import route
@@ -20,6 +20,7 @@ from peer.identity.access.rules import may_admit, principal_ids
 from peer.identity.access.vocabulary import LIST_KEYS, MAKE_KEY, REVOKE_KEY
 from peer.identity.accounts import records
 from peer.identity.accounts.applications import application_user
+from peer.identity.accounts.key_use import LastUse
 from peer.identity.accounts.keys import Given, Issued, Made
 from peer.identity.accounts.policies import is_within, narrowing, need_within
 from peer.identity.accounts.schema import (
@@ -75,14 +76,14 @@ async def list_keys(
     if not all_:
         owner = await _owner(call, user or "")
         keys = [key for key in await accounts.keys.of(owner.id) if is_within(key, call.principal)]
-        return AccessKeys([await _list_entry(call, key, owner) for key in keys], None)
+        return AccessKeys(await _list_entries(call, keys, {owner.id: owner}), None)
     if user is not None:
         raise invalid_argument("give all or user, not both")
     call.context.gate.check(call.principal, Action.Operate)
     page = await accounts.keys.page(decode_cursor(after), limit)
     users = await in_batches(accounts.users.fresh.get, sorted({key.user for key in page.records}))
     owners = {account.id: account for account in users if account is not None}
-    entries = [await _list_entry(call, key, owners[key.user]) for key in page.records if key.user in owners]
+    entries = await _list_entries(call, [key for key in page.records if key.user in owners], owners)
     return AccessKeys(entries, encode_cursor(page.next))
 
 
@@ -353,9 +354,23 @@ def _grants(grants: list[Grant] | None) -> list[records.Grant] | None:
     return [records.Grant(grant.bucket or "", grant.prefix, grant.read, grant.write) for grant in grants]
 
 
-async def _list_entry(call: Call, key: records.AccessKey, owner: records.User) -> AccessKey:
+async def _list_entries(
+    call: Call, keys: list[records.AccessKey], owners: dict[bytes, records.User]
+) -> list[AccessKey]:
+    uses = await call.context.accounts.key_use.of(keys)
+    return [await _list_entry(call, key, owners[key.user], use) for key, use in zip(keys, uses, strict=True)]
+
+
+async def _list_entry(call: Call, key: records.AccessKey, owner: records.User, use: LastUse) -> AccessKey:
     lapsed = await call.context.accounts.credentials.has_lapsed(owner)
-    return _entry(AccessKey, key, owner.name, lapsed=lapsed or UNSET)
+    return _entry(
+        AccessKey, key, owner.name, lapsed=lapsed or UNSET, last_used=_day(use.day), last_used_exact=use.is_exact,
+        unused_since=_day(use.unused_since),
+    )  # fmt: skip
+
+
+def _day(day: int | None) -> str | UnsetType:
+    return UNSET if day is None else iso_time(day * DAY_US).partition("T")[0]
 
 
 def _entry[K: AccessKey](kind: type[K], key: records.AccessKey, user: str, **extra: Any) -> K:

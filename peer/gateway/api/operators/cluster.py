@@ -126,8 +126,9 @@ async def views(call: Call) -> records.Views:
 async def log(call: Call, *, limit: Annotated[int, Meta(ge=1, le=KEPT)] = KEPT) -> records.Log:
     """Show the recent events in the journals of the peers.
 
-    The answer has the newest entries of all peers that answer, merged by time. Each peer keeps its last 1,000 entries in
-    memory, so a restart empties its journal. Only operators see the entries that hold mails.
+    The answer has the newest entries of all peers that answer, merged by time. Each peer keeps its last 1,000 entries, also
+    over a restart. A crash loses those since the peer last wrote to its disk. Only operators see the entries that hold
+    mails, and these are not stored.
     """
     journal = await call.context.cluster_journal.listed(limit)
     if not call.principal.operator:

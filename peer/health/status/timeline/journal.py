@@ -1,10 +1,10 @@
-"""The journal: the newest events that matter to an operator, kept in memory.
+"""The journal: the newest events that matter to an operator.
 
 Every peer writes its own `Journal` (see `reporter`, `health_journal` and `peer.gateway.api.operators.admin`). The peer that
 a client asks merges those of all peers (`ClusterJournal`).
 
-The log of a process has more details, and outlives the process. The journal has only the important events, in one
-format, and any peer can show it.
+The log of a process has more details. The journal has only the important events, in one format, and any peer can show
+it. Answers come from memory. The entries are also stored for the next start, when the disk is written anyway (NOTE-1).
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from peer.base.reports.records import Level, Log, LogEntry, LogKind
 from peer.base.reports.report import Report
 from peer.base.times import iso_time
 from peer.health.status.members import in_order
+from peer.identity.accounts.local_notes import LocalNotes
 from peer.replication import messages
 from peer.replication.env import Reply
 from peer.replication.messages import Items
@@ -26,6 +27,7 @@ from peer.replication.record import Array
 from peer.replication.replica import Replica
 from ring.members import Member
 
+PREFIX = b"journal/"
 KEPT = 1000
 """The number of entries that a peer keeps."""
 MESSAGE_MOST = 500
@@ -52,7 +54,7 @@ MAIL = "mail"
 """The code of entries that hold a whole mail.
 
 A peer that is configured to show mails, as under `atoll dev`, writes them here instead of sending them. Their links
-and codes sign users in, so only operators may read these entries.
+and codes sign users in, so only operators may read these entries, and they are never stored.
 """
 ASK_S = 2.0
 """How long to wait for a peer's reply."""
@@ -92,17 +94,31 @@ MemberEntry = tuple[str, Entry]
 
 
 class Journal:
-    """The last KEPT entries of this process. `boot` counts the peer's starts, and `wall_us()` returns the time."""
+    """The last KEPT entries of this peer. `boot` counts the peer's starts, and `wall_us()` returns the time."""
 
-    def __init__(self, wall_us: Callable[[], int], boot: int) -> None:
+    def __init__(self, wall_us: Callable[[], int], boot: int, notes: LocalNotes | None = None) -> None:
         self._wall_us = wall_us
         self._boot = boot
         self._number = 0
         self._entries: deque[Entry] = deque(maxlen=KEPT)
+        self._notes = notes
+        self._next_slot = 0
+        if notes is not None:
+            self._resume(notes)
+
+    def _resume(self, notes: LocalNotes) -> None:
+        stored = [
+            (entry, slot) for slot, value in notes.load().items() for entry in entries_in([value]) or ()
+        ]
+        for entry, slot in sorted(stored):
+            self._entries.append(entry)
+            self._next_slot = (slot + 1) % KEPT
+            if entry.boot == self._boot:  # a start that failed before it was counted
+                self._number = entry.number
 
     @property
     def newest(self) -> Mark:
-        """The mark of the last entry. Its number is 0 if there is none yet."""
+        """The mark of the last entry. Its number is 0 if this start has none yet."""
         return self._boot, self._number
 
     def note(self, level: Level, kind: LogKind, code: str, message: str, about: Sequence[str] = ()) -> None:
@@ -110,18 +126,11 @@ class Journal:
         self._number += 1
         limit = MAX_MAIL if code == MAIL else MESSAGE_MOST
         truncated = message if len(message) <= limit else message[: limit - 1] + "…"
-        self._entries.append(
-            Entry(
-                self._boot,
-                self._number,
-                self._wall_us(),
-                level,
-                kind,
-                code,
-                truncated,
-                tuple(about[:ABOUT_MOST]),
-            )
-        )
+        entry = Entry(*self.newest, self._wall_us(), level, kind, code, truncated, tuple(about[:ABOUT_MOST]))
+        self._entries.append(entry)
+        if self._notes is not None and code != MAIL:
+            self._notes.keep(self._next_slot, entry)
+            self._next_slot = (self._next_slot + 1) % KEPT
 
     def since(self, mark: Mark, limit: int) -> list[Entry]:
         """The newest `limit` of the entries after `mark`, the oldest first."""

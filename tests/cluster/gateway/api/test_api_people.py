@@ -112,6 +112,7 @@ def test_users_create_list_and_revoke_only_their_own_keys(api: Api) -> None:
     )
     assert (narrow["user"], narrow["grants"], narrow["expires"][:10]) == (ann, grants, "2089-12-31")
     secret = narrow.pop("secret_key")
+    narrow["last_used_exact"] = True  # only in lists
     listed = api.call("GET", "/v1/keys", by=anns)
     assert (
         narrow in listed.json["keys"] and len(listed.json["keys"]) == 2 and secret not in listed.body.decode()

@@ -23,6 +23,9 @@ const LIVES = /** @type {const} */ ([
   ["90 days", "90"],
   ["a year", "year"],
 ]);
+const UTC_DAY = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeZone: "UTC" });
+/** @param {string} day Such as "2027-01-09". */
+const calendarDay = (day) => UTC_DAY.format(new Date(day));
 const RIGHTS = /** @type {const} */ ([
   ["unlock", "Read, change and unlock files"],
   ["write", "Read and change files"],
@@ -150,6 +153,16 @@ function granted(one) {
   return `${does} ${place}${more.length ? ` and ${more.length} more` : ""}${one.unlock ? "; may unlock files" : ""}`;
 }
 
+/** Says "never" only if the peers rule a use out, because people revoke keys by it. @param {any} one */
+function lastUse({ last_used, last_used_exact, unused_since }) {
+  if (last_used_exact) return last_used ? `last used ${calendarDay(last_used)}` : "never used";
+  const known = [
+    last_used && `last used ${calendarDay(last_used)} or later`,
+    unused_since && `not used since ${calendarDay(unused_since)}`,
+  ];
+  return known.filter(Boolean).join(", ") || "last use unknown";
+}
+
 /** @param {any} one @param {() => void} changed */
 async function revoke(one, changed) {
   const name = one.label || one.access_key;
@@ -179,7 +192,13 @@ function table(found, changed, user) {
     return h(
       "tr",
       {},
-      h("th", { scope: "row" }, name, h("small", { class: "soft" }, rights(one, user))),
+      h(
+        "th",
+        { scope: "row" },
+        name,
+        h("small", { class: "soft" }, rights(one, user)),
+        h("small", { class: "soft" }, lastUse(one)),
+      ),
       h("td", { class: "wide" }, h("code", {}, one.access_key)),
       h(
         "td",
