@@ -526,7 +526,7 @@ class BucketInfo(Record):
     max_objects: int = 0
     tenant: str = ""
     """The tenant that owns the bucket. This field is set only for operators, and only when they ask for a single bucket or
-    for the buckets of one tenant."""
+    for the buckets of one tenant or of all tenants."""
     encrypted: bool = False
     """Whether new objects are encrypted on the peers' disks."""
     lock: Mapping[str, Any] | None = None

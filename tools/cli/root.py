@@ -68,6 +68,7 @@ COMMANDS: dict[str, str] = {
     "tag": "tools.cli.data.tag:tag",
     "share": "tools.cli.data.share:share",
     "rm": "tools.cli.data.objects:rm",
+    "find": "tools.cli.data.find:find",
     "du": "tools.cli.data.du:du",
     "usage": "tools.cli.admin.usage:usage",
     "import": "tools.cli.data.import_command:import_",
@@ -356,7 +357,7 @@ def cli() -> None:
       atoll cp a.txt s3://demo/        # upload a file
 
     Files and buckets:
-      ls, du, stat, cat          List objects; show their size, details or content
+      ls, find, du, stat, cat    List and find objects; their size, details, content
       cp, put, get               Copy, upload and download; -r for folders
       sync                       Mirror a folder to a bucket, or the reverse
       mv, rm                     Move and delete objects

@@ -126,9 +126,13 @@ def remedy(error: BaseException) -> str | None:
         )
     if error.code == "NoSuchCORSConfiguration":
         return "no other site's pages may use the bucket; --set FILE sets rules"
-    if error.code == "NoSuchBucket" and not isinstance(error, OfOtherTenant):
+    if isinstance(error, OfOtherTenant):
         return (
-            "`atoll ls` lists the buckets, `atoll mb NAME` creates one; `atoll stat NAME` tells an operator if another"
-            " tenant has it"
+            "`atoll user list` shows its users, and `atoll key create --user NAME` makes a key for one\n"
+            "  `atoll ls --all` shows the bucket's size without such a key"
         )
+    if error.code == "BucketAlreadyExists":
+        return "`atoll ls --all` shows an operator which tenant has it"
+    if error.code == "NoSuchBucket":
+        return "`atoll ls` lists the buckets, `atoll mb NAME` creates one"
     return None

@@ -20,7 +20,6 @@ COMMANDS = {
     "s3api": 'run `eval "$(atoll env)"`; then `aws s3api` works with this cluster',
     "list, lsd, lsf, lsl, dir": "use `atoll ls BUCKET`",
     "lsjson": "use `atoll ls BUCKET -o json`",
-    "find": "use `atoll ls -r BUCKET -o name | grep PATTERN`",
     "tree, ncdu": "use `atoll du BUCKET --depth 3` for folders, or `atoll ls -r BUCKET` for every object",
     "size": "use `atoll du BUCKET`",
     "about": "use `atoll usage`",
@@ -85,9 +84,11 @@ OPTIONS = {
     "--region": "Atoll needs no region; leave it out",
     "--no-verify-ssl, --insecure, --no-check-certificate, --ca-bundle": "give the cluster's ca.pem with --ca-file",
     "--dryrun, --dry-run, -n": "`atoll sync` has --dry-run; `atoll ls -r BUCKET/PREFIX` shows what -r would include",
-    "--exclude, --include, --filter": "`atoll sync` has --exclude; there is no other filter",
-    "--older-than, --newer-than, --min-age, --max-age": "to delete by age, use `atoll bucket lifecycle`",
-    "--recursive, -r, -R": "ls, cp, mv, rm, put and get have -r; sync and du always include subfolders",
+    "--exclude, --include, --filter": "`atoll sync` has --exclude, and `atoll find` has --name",
+    "--older-than, --newer-than, --min-age, --max-age": (
+        "`atoll find` has --older-than and --newer-than; to delete by age, use `atoll bucket lifecycle`"
+    ),
+    "--recursive, -r, -R": "ls, cp, mv, rm, put and get have -r; sync, du and find always include subfolders",
     "--force": "--yes answers questions; to empty a bucket, use `atoll rm -r --versions BUCKET`",
     "--remove": "`atoll sync` has --delete",
     "--overwrite, --preserve, -a": "that is the default; leave it out",
@@ -109,7 +110,9 @@ OPTIONS = {
     "--with-versioning, --with-lock": "create the bucket, then use `atoll bucket versioning` and `atoll bucket lock`",
 }
 
-NO_WILDCARDS = "Atoll does not expand `*`; use -r for a folder, or find keys with `atoll ls -r BUCKET -o name | grep ...`"
+NO_WILDCARDS = (
+    "Atoll does not expand `*`; use -r for a folder, or find keys with `atoll find BUCKET --name '*.txt'`"
+)
 
 
 def way(table: Mapping[str, str], typed: str) -> str | None:

@@ -36,6 +36,20 @@ class Size(click.ParamType):  # type: ignore[type-arg]  # not generic in all ver
             self.fail(f"{value!r}: {NO_COMMA if ',' in value else advice}", param, ctx)
 
 
+class ObjectSize(click.ParamType):  # type: ignore[type-arg]  # not generic in all versions of click
+    """A number of bytes that is no limit, so `none` has no meaning."""
+
+    name = "size"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        from peer.runtime.option import parse_size  # imported here, as few commands get a size
+
+        try:
+            return parse_size(value)
+        except Invalid as problem:
+            self.fail(str(problem), param, ctx)
+
+
 class Rate(Size):
     """Bytes a second, as in 10MB, 10MB/s or 80Mbit. A number without a unit is bytes."""
 

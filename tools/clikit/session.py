@@ -20,8 +20,11 @@ from atoll.base.uncoded import MISSING_BUCKET
 from atoll.client.fallback import endpoints_of
 from atoll.client.profile import Profile, config_path, load_profile, read_profiles
 from atoll.client.protocol.attempts import PATIENCE_S
+from atoll.client.protocol.calls import Call
 from atoll.client.protocol.peers import normal_url
+from atoll.client.protocol.wire import bucket_path
 from atoll.client.sync import Client
+from atoll.client.transfers.download import Download
 from atoll.errors import AtollError, Invalid, NotFound
 from peer.base.rootkey import SEALED
 from tools.clikit.common_options import Settings, current
@@ -57,16 +60,43 @@ class BucketName(click.ParamType):  # type: ignore[type-arg]  # not generic in a
 class _Client(Client):
     """Peers call another tenant's bucket missing. An operator can describe it, and so is told whose it is."""
 
-    def __exit__(self, *exception: Any) -> None:
-        error, tenant = exception[1], ""
-        found = isinstance(error, NotFound) and MISSING_BUCKET.search(str(error))
+    _last_owner = "", ""
+    """A bucket and its tenant, so that a copy of many objects asks only once."""
+
+    def _run[T](self, call: Call[T], *arguments: Any, **named: Any) -> T:
+        """Explains here, as commands for many objects print each error and go on."""
         try:
+            return super()._run(call, *arguments, **named)
+        except NotFound as error:
+            bucket = _missing_bucket(error)
+            # `_explain` describes the bucket, and that finds those of all tenants anyway.
+            if bucket and (call.request.method, call.request.path) != ("GET", bucket_path(bucket)):
+                self._explain(bucket)
+            raise
+
+    def get(self, bucket: str, *arguments: Any, **named: Any) -> Download:
+        try:
+            return super().get(bucket, *arguments, **named)
+        except NotFound as error:
+            if _missing_bucket(error):
+                self._explain(bucket)
+            raise
+
+    def _explain(self, bucket: str) -> None:
+        """Raise OfOtherTenant if the peers tell this sender who has the bucket."""
+        asked, tenant = self._last_owner
+        if asked != bucket:
+            tenant = ""
             with suppress(AtollError):
-                tenant = self.bucket(found[1]).tenant if found else ""
-        finally:
-            super().__exit__(*exception)
-        if found and tenant:
-            raise OfOtherTenant(found[1], tenant) from None
+                tenant = self.bucket(bucket, brief=True).tenant
+            self._last_owner = bucket, tenant
+        if tenant:
+            raise OfOtherTenant(bucket, tenant) from None
+
+
+def _missing_bucket(error: NotFound) -> str:
+    found = MISSING_BUCKET.search(str(error)) if error.code == "NoSuchBucket" else None
+    return found[1] if found else ""
 
 
 def connect(settings: Settings | None = None) -> Client:

@@ -35,12 +35,11 @@ class BucketOperations:
     """What a client can do with buckets."""
 
     @Operation
-    def buckets(self, *, tenant: str | None = None) -> Steps[list[BucketInfo]]:
+    def buckets(self, *, tenant: str | None = None, everybody: bool = False) -> Steps[list[BucketInfo]]:
         """List the buckets of your tenant, sorted by name. An access key with grants gets only those that it has a grant
-        for. Operators can name another `tenant`."""
-        return (
-            yield from every("/v1/buckets", "list buckets", "buckets", BucketInfo.from_json, tenant=tenant)
-        )
+        for. Operators can name another `tenant`, or get the buckets of all tenants with `everybody`."""
+        asked = {"tenant": tenant, "all": "true" if everybody else None}
+        return (yield from every("/v1/buckets", "list buckets", "buckets", BucketInfo.from_json, **asked))
 
     @Operation
     def usage(self, *, everybody: bool = False) -> Steps[list[UsageInfo]]:

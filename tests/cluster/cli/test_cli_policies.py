@@ -232,12 +232,11 @@ def test_without_a_tenant_nothing_of_another_tenant_is_attached(desk: Desk) -> N
 def test_another_tenants_bucket_is_named(desk: Desk) -> None:
     desk.script("tenant create twins")
     desk.script("mb theirs\nbucket set theirs --tenant twins")
-    for line in ("stat theirs/a", "cat theirs/a", "ls theirs", "share theirs", "rm theirs/a"):
+    for line in ("stat theirs/a", "cat theirs/a", "ls theirs", "share theirs", "rm theirs/a", "rm -f theirs/a",
+                 "put home.json theirs/a", "cp theirs/a theirs/b", "du theirs", "find theirs"):  # fmt: skip
         ran = desk(line)
         assert ran.code and "belongs to tenant twins" in ran.err and "atoll mb" not in ran.err, ran
-    assert (
-        "another tenant has it" in desk("put home.json theirs/a").err and "twins" in desk("stat theirs").out
-    )
+    assert "twins" in desk("stat theirs").out and "atoll ls --all" in desk("mb theirs").err
     desk.script("bucket set theirs --tenant operators\nrb theirs")
 
 

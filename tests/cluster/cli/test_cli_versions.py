@@ -124,6 +124,7 @@ def test_du_of_a_large_bucket_lists_no_key(
         lambda: "holds 7 B in 2 objects" in atoll("du", bucket).err, "the total comes before the folders"
     )
     monkeypatch.setattr(du, "_below", lambda *_: iter(()))
+    listed[0]["unfinished_size"] = len(b"a part")
     assert atoll("du", bucket, "--depth", "0", "-o", "json").json == listed
     assert listed[0] in atoll("du", "-o", "json").json
 

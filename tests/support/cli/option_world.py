@@ -64,6 +64,11 @@ FILES = {
     "more/a": "x",
 }
 OBJECT = {"key": "a", "size": 1, "etag": "e" * 32, "modified": LONG_AGO, "version": "1"}
+MIXED = [
+    OBJECT | {"key": f"{at:02}{name}", "size": size, "modified": f"{year}-01-01T00:00:00Z"}
+    for at, (size, year, name) in enumerate([*product((1, 2, 3), (2018, 2019, 2020), "abc")] * 2)
+]
+"""Objects of which each condition of `find` selects others."""
 EVENTS = ["s3:ObjectCreated:*", "s3:ObjectRemoved:*"]
 RULES = [
     {"id": "1", "target": target, "prefix": prefix, "suffix": suffix, "events": EVENTS}
@@ -358,6 +363,8 @@ def _answer(path: str, body: bytes | None) -> dict[str, Any]:
         return {"objects": [OBJECT | {"bucket": "box", "found": LONG_AGO}]}
     route = path.partition("?")[0]
     last = route.rpartition("/")[2]
+    if route == "/v1/buckets/mixed/objects":
+        return {"objects": MIXED}
     if last == "delete":
         return {"results": json.loads(body or b"")["objects"]}
     if route.startswith("/v1/backups"):

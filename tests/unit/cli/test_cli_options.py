@@ -29,6 +29,7 @@ LINES = {
     "serve": "new | --data new", "setup": " | new | --invite",
     "doctor": " | --data new", "dev": " | !link", "status": " | --watch", "health": " | --endpoint http://one.invalid",
     "top": " | --replay keys.json", "events": " | --record new", "ls": " | box", "du": " | box", "stat": "box | box/a",
+    "find": "mixed",
     "cat": "box/a | box/a box/b", "put": "secret box/a | -r tree box", "get": "box/a new | -r box new",
     "rm": "box/a | box/a box/b | -r box", "cp": "box/a box/b | box/a box/b bucket | -r box bucket",
     "mv": "box/a box/b | box/a box/b bucket | -r box bucket", "versions": "box/a", "restore": "box/a | -r box",
@@ -78,6 +79,8 @@ VALUES = {
     "setup --tls-key": "both.pem --tls-cert both.pem",
     **{f"--{whose}-ca-file": "both.pem" for whose in ("from", "to", "backup", "provider")},
     "trace --for": "0", "--policy-file": "rules.json", "--rule": "group=a",
+    "--larger": "1", "--smaller": "3", "--older-than": "2019-03-03", "--newer-than": "2018-03-03", "find --name": "*[ab]",
+    "find --limit": "30",
     "--at": "2020-03-03", "--target-at": "2020-03-03", "--share": "10%", "rewind --to": "2020-03-03",
     **{f"{name} --limit": "1MB" for name in ("put", "get", "cp", "sync")},
 }  # fmt: skip
@@ -102,6 +105,7 @@ UNSEEN = (
     r"setup.* --(yes|no-input)",  # need systemd: test_setup.py
     r"sim ring --space --seed",  # draws nothing, but was released as accepted
     r"sim registers .* joiners_vote --messages",  # only one peer runs, so there are none
+    r"(find|du).* --(sort|reverse)",  # the order of lines is not compared: test_cli_find.py
     r"demo --quiet --fast",  # has no pauses
     r"init .* --(found|join|replace|cluster-key-file)",  # as its help says, so that a job can reuse the flags of the peers
     r"serve .* --(yes|no-input)",  # they need existing disks; see test_machine_database_moves.py

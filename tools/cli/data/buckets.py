@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import shlex
 import sys
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from datetime import datetime
 from itertools import islice
 from typing import Any
 
 import click
 
-from atoll.client.model import ObjectInfo, Prefix, UsageInfo, name_of, parse_time
+from atoll.client.model import BucketInfo, ObjectInfo, Prefix, UsageInfo, name_of, parse_time
 from atoll.client.sync import Client
 from atoll.errors import AtollError
 from tools.cli.data.earlier import Earlier, at_time
+from tools.cli.data.other_tenants import note_other_tenants, of_all_tenants
 from tools.clikit.candidates import buckets, objects
 from tools.clikit.common_options import connects, current, lists
 from tools.clikit.exits import PARTLY
@@ -25,6 +26,7 @@ from tools.clikit.rules import Case, excludes, needs, output
 from tools.clikit.session import BucketName, connect, note, split_target
 
 _A_BUCKET = Case("a bucket", lambda given: given["target"])
+STILL_COUNTING = "some peers are still counting after a start; ask again in a moment"
 
 
 @click.command()
@@ -88,45 +90,58 @@ def rb(bucket: str) -> None:
     help="Start after this name as it is listed: a whole key without its bucket (docs/a.txt), or a bucket.",
 )
 @at_time
+@of_all_tenants
 @lists
 @connects
-def ls(target: str | None, recursive: bool, limit: int | None, after: str | None, at: datetime | None) -> int:
+def ls(
+    target: str | None,
+    recursive: bool,
+    limit: int | None,
+    after: str | None,
+    at: datetime | None,
+    everybody: bool,
+) -> int:
     """List buckets, or the objects and folders whose keys begin with PREFIX. Objects inside those folders need -r.
 
-    The OBJECTS and SIZE of a bucket include its old versions.
+    The OBJECTS and SIZE of a bucket include its old versions. To select or sort objects, use `atoll find`.
     """
     with connect() as client:
         if not target:
-            _list_buckets(client, after, limit)
+            _list_buckets(client, after, limit, everybody)
             return 0
         bucket, prefix = split_target(target)
         return _list_objects(client, bucket, prefix, None if recursive else "/", after, limit, at)
 
 
-def _list_buckets(client: Client, after: str | None, limit: int | None) -> None:
-    infos = [bucket for bucket in client.buckets() if after is None or bucket.name > after]
-    usage = _usage_by_bucket(client) if infos and current().output == "table" else {}
+def _list_buckets(client: Client, after: str | None, limit: int | None, everybody: bool) -> None:
+    infos = [bucket for bucket in client.buckets(everybody=everybody) if after is None or bucket.name > after]
+    usage = _usage_by_bucket(client, everybody) if infos and current().output != "name" else {}
 
-    def figure(text_of: Callable[[UsageInfo], str]) -> Callable[[Row], str]:
-        return lambda row: text_of(usage[row["name"]]) if row["name"] in usage else "-"
+    def record(info: BucketInfo) -> Row:
+        held = usage.get(info.name)
+        figures = {"objects": held and held.objects, "size": held and held.bytes}
+        return info.to_json() | figures | ({"tenant": info.tenant} if everybody else {})
 
     columns = [
         Column("CREATED", lambda row: time_text(parse_time(row["created"]))),
-        Column("OBJECTS", figure(lambda held: f"{held.objects:,}"), right=True),
-        Column("SIZE", figure(lambda held: size_text(held.bytes)), right=True),
+        Column("OBJECTS", lambda row: "-" if row["objects"] is None else f"{row['objects']:,}", right=True),
+        Column("SIZE", lambda row: "-" if row["size"] is None else size_text(row["size"]), right=True),
         Column("VERSIONING", lambda row: row["versioning"]),
+        *([Column("TENANT", lambda row: row["tenant"] or "-")] if everybody else []),
         Column("NAME", lambda row: row["name"]),
     ]
-    emit((bucket.to_json() for bucket in infos[:limit]), columns, lambda row: str(row["name"]))
+    emit(map(record, infos[:limit]), columns, lambda row: str(row["name"]))
     if limit is not None and len(infos) > limit:
         _note_more(infos[limit - 1].name)
     if not all(held.complete for held in usage.values()):
-        note("some peers are still counting after a start; ask again in a moment")
+        note(STILL_COUNTING)
+    if not everybody:
+        note_other_tenants(client)
 
 
-def _usage_by_bucket(client: Client) -> dict[str, UsageInfo]:
+def _usage_by_bucket(client: Client, everybody: bool) -> dict[str, UsageInfo]:
     try:
-        return {held.name: held for held in client.usage() if held.kind == "bucket"}
+        return {held.name: held for held in client.usage(everybody=everybody) if held.kind == "bucket"}
     except AtollError:  # the names are worth listing without it
         return {}
 
@@ -155,7 +170,7 @@ def _list_objects(
             last = name_of(entry)
             yield entry
 
-    _print(wanted())
+    print_entries(wanted())
     if "*" in prefix and not last:
         note(NO_WILDCARDS)
     if next(entries, None) is not None:
@@ -168,7 +183,7 @@ def _note_more(last: str) -> None:
     note(clean(f"more follow; go on with --after {shlex.quote(last)}"))
 
 
-def _print(entries: Iterable[ObjectInfo | Prefix]) -> None:
+def print_entries(entries: Iterable[ObjectInfo | Prefix]) -> None:
     """Print each entry as it arrives: a listing may be larger than memory."""
     form = current().output
     if form in ("json", "jsonl"):

@@ -24,6 +24,7 @@ from tools.cli.root import tell
 from tools.clikit.audience import Audience
 from tools.clikit.candidates import objects
 from tools.clikit.common_options import confirms, connects, current, lists
+from tools.clikit.exits import OfOtherTenant
 from tools.clikit.limits import paced
 from tools.clikit.localtree import LINKS
 from tools.clikit.output import Records, clean, size_text
@@ -131,7 +132,7 @@ def cp(
         return _run("copied", names, recursive, jobs, copy)
     except NotFound as problem:
         code = tell(problem)
-        if problem.code == "NoSuchBucket":
+        if problem.code == "NoSuchBucket" and not isinstance(problem, OfOtherTenant):
             note("  for a file or folder on this machine, write ./NAME")
         return code
 

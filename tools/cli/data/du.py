@@ -12,11 +12,14 @@ import click
 from atoll.client.model import BucketInfo, ObjectInfo, Prefix, UsageInfo, VersionInfo
 from atoll.client.sync import Client
 from atoll.errors import AtollError, Denied, NotFound
+from tools.cli.data.buckets import STILL_COUNTING
+from tools.cli.data.ordering import MAX_SORTED, ordered
+from tools.cli.data.other_tenants import note_other_tenants, of_all_tenants
 from tools.cli.data.places import Below, below
 from tools.cli.data.space import table_lines, upload_lines
 from tools.clikit.candidates import objects
 from tools.clikit.common_options import connects, lists
-from tools.clikit.output import Records, clean, count_text, is_for_people, size_text, write
+from tools.clikit.output import Records, clean, count_text, is_for_people, note, size_text, write
 from tools.clikit.parallel import terminable
 from tools.clikit.progress import Steps
 from tools.clikit.rules import Case, needs
@@ -56,9 +59,17 @@ class Sum:
     show_default=True,
     help="With BUCKET: levels of folders to show; 0: only the sum.",
 )
+@click.option(
+    "--sort",
+    type=click.Choice(["name", "size"]),
+    default="name",
+    show_default=True,
+    help=f"size: the largest first, for at most {MAX_SORTED:,} lines. The total stays last.",
+)
+@of_all_tenants
 @lists
 @connects
-def du(target: str | None, depth: int) -> None:
+def du(target: str | None, depth: int, sort: str, everybody: bool) -> None:
     """Count objects and bytes: in each bucket, or below BUCKET/PREFIX for each folder and in total.
 
     Sizes are those of the objects. On the disks an object takes its size once for each replica; with erasure coding a
@@ -72,10 +83,22 @@ def du(target: str | None, depth: int) -> None:
     with terminable(), connect() as client:
         with Steps("counted") as steps:
             client.on_trouble(steps.say)
-            usage = [] if place and place.prefix and not explains else _usage(client)
-            totals = _totals(usage)
-            rows = _place(client, place, depth, steps, totals) if place else _buckets(client, steps, totals)
-            _print(rows, steps)
+            rows: Iterable[Sum]
+            if everybody:  # an operator may not list the objects of other tenants
+                usage = client.usage(everybody=True)
+                rows = [_total(line) for line in usage if line.kind == "bucket"]
+            else:
+                usage = [] if place and place.prefix and not explains else _usage(client)
+                totals = _totals(usage)
+                rows = (
+                    _place(client, place, depth, steps, totals) if place else _buckets(client, steps, totals)
+                )
+            _print(_by_size(rows, place) if sort == "size" else rows, steps, usage, everybody)
+        client.on_trouble(note)
+        if everybody and not all(line.complete for line in usage):
+            note(STILL_COUNTING)
+        if not (place or everybody):
+            note_other_tenants(client)
         if explains:
             for line in chain(upload_lines(usage, place), () if place else table_lines(client)):
                 write(line)
@@ -108,19 +131,21 @@ def _usage(client: Client) -> list[UsageInfo]:
 
 def _totals(lines: Sequence[UsageInfo]) -> dict[Below, Sum]:
     """The sums of large buckets, which need no listing. Empty for an access key that may see only part of a bucket."""
-    totals = {}
-    for line in lines if any(line.kind == "tenant" for line in lines) else ():
-        old_size, old, parts = line.old_bytes, line.old_objects, line.part_bytes
-        if (
-            old_size is not None
-            and old is not None
-            and parts is not None
-            and line.complete
-            and line.objects > MAX_LISTED
-        ):
-            place = Below(line.name, "")
-            totals[place] = Sum(str(place), line.bytes - old_size - parts, line.objects - old, old_size, old)
-    return totals
+    if not any(line.kind == "tenant" for line in lines):
+        return {}
+    return {
+        Below(line.name, ""): _total(line)
+        for line in lines
+        if None not in (line.old_bytes, line.old_objects, line.part_bytes)
+        and line.complete
+        and line.objects > MAX_LISTED
+    }
+
+
+def _total(bucket: UsageInfo) -> Sum:
+    old_size, old = bucket.old_bytes or 0, bucket.old_objects or 0
+    size = bucket.bytes - old_size - (bucket.part_bytes or 0)
+    return Sum(f"{bucket.name}/", size, bucket.objects - old, old_size, old)
 
 
 def _below(
@@ -184,11 +209,25 @@ def _with_progress(
             new = 0
 
 
-def _print(results: Iterable[Sum], steps: Steps) -> None:
+def _by_size(rows: Iterable[Sum], place: Below | None) -> list[Sum]:
+    """The largest first. The sum of `place` itself stays last, as it is without sorting."""
+    advice = "give a lower --depth, or a folder"
+    return ordered(rows, lambda row: (row.name != str(place), row.size), descending=True, advice=advice)
+
+
+def _print(results: Iterable[Sum], steps: Steps, usage: Sequence[UsageInfo], with_tenants: bool) -> None:
     """Print each sum as soon as it is complete: there may be more folders than fit into memory."""
+    buckets = {f"{line.name}/": line for line in usage if line.kind == "bucket"}
     records = Records(steps.write)
     for total in results:
-        old = f"  and {count_text(total.old_versions, 'old version')}, {size_text(total.old_size)}"
+        record, bucket = asdict(total), buckets.get(total.name)
         line = f"{size_text(total.size):>10}  {count_text(total.objects, 'object'):>15}  {clean(total.name)}"
-        records.add(asdict(total), total.name, line + old * (total.old_versions > 0))
+        if bucket and with_tenants:
+            record["tenant"] = bucket.tenant
+            line += f"  (tenant {clean(bucket.tenant)})"
+        if total.old_versions:
+            line += f"  and {count_text(total.old_versions, 'old version')}, {size_text(total.old_size)}"
+        if bucket and bucket.part_bytes:
+            record["unfinished_size"] = bucket.part_bytes
+        records.add(record, total.name, line)
     records.end()

@@ -1,4 +1,4 @@
-"""The patterns of `atoll sync --exclude`. As in rsync, `*` stays within a name, and only `**` crosses folders.
+"""The patterns of `sync --exclude` and `find --name`. As in rsync, `*` stays within a name; only `**` crosses folders.
 
 Other programs, such as `aws s3 sync`, let `*` cross folders. A user who expects that would upload or delete files that
 they meant to leave out, so a run is refused where the two readings differ.
@@ -28,6 +28,16 @@ _AS_WRITTEN = "/./"
 def is_excluded(patterns: Sequence[str], path: str) -> bool:
     """Whether a pattern matches the path or a folder above it. The path of a folder ends in `/`."""
     return any(_matches(path, pattern, _fits) for pattern in patterns)
+
+
+def has_name(patterns: Sequence[str], key: str) -> bool:
+    """Whether a pattern matches the last name of the key or, if the pattern has a slash, the whole key."""
+    path = key.removesuffix("/")
+    for pattern in patterns:
+        subject = path if "/" in pattern else path.rpartition("/")[2]
+        if any(_fits(subject, variant.removeprefix("./").lstrip("/")) for variant in _variants(pattern)):
+            return True
+    return False
 
 
 def refuse_ambiguous(patterns: Sequence[str], path: str) -> None:

@@ -15,6 +15,7 @@ import { giveKey } from "./application.js";
 import { planned } from "./change.js";
 import { marks, markWords, used } from "./facts.js";
 import { readBuckets } from "./known.js";
+import { othersHaveBuckets } from "./others.js";
 
 /** @typedef {import("./known.js").Bucket} Bucket */
 
@@ -170,7 +171,8 @@ export function bucketList(all, href) {
       all && !user.value?.operator ? "" : h("button", { onclick: make }, icon("plus"), "New bucket"),
     ),
     show(h("div", {}), () => {
-      if (state.value) return state.value.buckets.length ? table : empty("No bucket yet");
+      if (state.value?.buckets.length) return table;
+      if (state.value) return empty("No bucket yet", all ? "" : othersHaveBuckets());
       if (!trouble.value) return waiting();
       const again = h("button", { onclick: begin }, "Try again");
       return empty("The buckets cannot be listed", h("p", { class: "soft" }, trouble.value), again);

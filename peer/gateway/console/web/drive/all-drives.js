@@ -1,5 +1,6 @@
 /** The page of all drives. Operators begin here, and so do phones, which show no rail. */
 
+import { othersHaveBuckets } from "../buckets/others.js";
 import { h, show } from "../core/dom.js";
 import { size } from "../core/format.js";
 import { icon } from "../core/icons.js";
@@ -42,6 +43,7 @@ export const noDrive = (make) =>
         ? "Create one if your policy allows it, or ask an operator for one."
         : `A drive holds files and folders. What is deleted in it stays for ${KEPT_DAYS} days.`,
     ),
+    othersHaveBuckets(),
     firstDriveButton() || h("button", { class: "main", onclick: make }, "Create a drive"),
     h("button", { onclick: () => connect().catch(fail) }, "Connect a phone or app"),
   );
@@ -67,6 +69,7 @@ export function allDrives(make) {
         row(to(one.name, ""), "drive", one.title, () => held(one.name), marks(one.name, ""))
       ),
     ),
+    drives.value?.length === 0 ? othersHaveBuckets() : "",
     h("p", {}, firstDriveButton()),
     h("button", { class: "bare", onclick: make }, icon("plus"), "New drive"),
     h(

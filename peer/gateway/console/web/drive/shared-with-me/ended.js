@@ -57,7 +57,7 @@ refusals.explain = async (error, path, json, method) => {
   const bucket = /^\/v1\/buckets\/([^/?]+)/.exec(path)?.[1] ?? json?.bucket;
   if (!isForeign(bucket) || !(error.status === 403 || error.code === "NoSuchBucket")) {
     if (error.code !== "NoSuchBucket" || !path.includes("/objects?")) return error;
-    return new Problem("This drive does not exist, or is not shared with you.", error.code, error.status);
+    return new Problem(await (await import("../../buckets/others.js")).why(bucket), error.code, error.status);
   }
   // Without its code, the message gets no link to the user's own storage.
   if (error.code === "QuotaExceeded") return new Problem("The owner's storage is full.", "", error.status);
