@@ -315,6 +315,7 @@ class OptionWorld:
         patch(places, "Place", self._noting())
         patch(Client, "_run", answer)
         patch(Client, "_learn", lambda *_, **__: None)
+        patch("tools.clikit.session.endpoints_of", lambda profile: profile.endpoints)
         patch(Client, "get", get)
         patch(
             Client, "put", lambda *arguments, **named: self._note(named["resume"]) or put(*arguments, **named)
