@@ -19,7 +19,8 @@ LOOKALIKES = frozenset(
     for name in (
         "CLIENTS", "CLIENT_ID", "EMAIL", "MAIL", "LIMIT", "LIMITS", "NO_DEFAULT", "PLAIN", "PLAN", "READ", "READY",
         "READONLY", "READ_ONLY", "SEEDS", "USER", "USERS", "VERSION", "VERSIONS", "ZONE", "ZONES",
-        "KEY", "REMOTE", "SECRET",
+        "BUCKETS", "ERROR", "KEYS",
+        "BUCKET", "KEY", "REMOTE", "SECRET",
     )
 )  # fmt: skip
 """Variables of some commands that resemble an option of others. Importing all commands to find them would be slow, so a

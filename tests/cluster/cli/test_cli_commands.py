@@ -120,7 +120,8 @@ def test_commands_load_with_help_config_and_a_variable_for_each_option() -> None
                 name = {"--version": "--object-version"}.get(
                     long, long
                 )  # ATOLL_VERSION is often set for other purposes
-                assert param.envvar == "ATOLL_" + name[2:].upper().replace("-", "_")
+                variable = name[2:].upper().replace("-", "_")
+                assert param.envvar in (f"ATOLL_{variable}", f"ATOLL_{command.name.upper()}_{variable}")
         assert any(param.name == "config" for param in command.params)
 
 

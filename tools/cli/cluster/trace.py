@@ -18,17 +18,22 @@ from atoll.errors import NotFound, Unavailable
 from peer.base.words import counted
 from tools.clikit.common_options import Seconds, connects, current, lists
 from tools.clikit.output import clean, note, time_text, write
-from tools.clikit.session import BucketName, connect
+from tools.clikit.session import connect, without_scheme
 
 INTERVAL_S = 0.25
 Page = Mapping[str, Any]
 
 
+def _filter(flag: str, **options: Any) -> Callable[[Callable[..., None]], Callable[..., None]]:
+    """An option with a variable such as ATOLL_TRACE_BUCKET, because a script's own ATOLL_BUCKET must hide no request."""
+    return click.option(flag, envvar=f"ATOLL_TRACE_{flag[2:].upper()}", **options)
+
+
 @click.command()
-@click.option("--errors", is_flag=True, help="Only refusals, with their causes. Begins with the latest ones.")
-@click.option("--bucket", type=BucketName(), metavar="BUCKET", help="Only requests for this bucket.")
-@click.option("--user", metavar="NAME", help="Only requests of this user, or with this user's keys or links.")
-@click.option("--key", metavar="ACCESS_KEY", help="Only requests with this access key.")
+@_filter("--errors", is_flag=True, help="Only refusals, with their causes. Begins with the latest ones.")
+@_filter("--bucket", metavar="BUCKET", help="Only requests for this bucket.")
+@_filter("--user", metavar="NAME", help="Only requests of this user, or with this user's keys or links.")
+@_filter("--key", metavar="ACCESS_KEY", help="Only requests with this access key.")
 @click.option("--for", "for_s", metavar="SECONDS", type=Seconds(min=0), help="Stop after this time.")
 @lists
 @connects
@@ -44,7 +49,8 @@ def trace(errors: bool, bucket: str | None, user: str | None, key: str | None, f
       atoll trace --errors --for 0     # print the latest refusals, and end
       atoll trace --bucket photos
     """
-    if bucket and "/" in bucket:
+    bucket = without_scheme(bucket or "").removesuffix("/")
+    if "/" in bucket:
         raise click.UsageError(f"--bucket takes only the name of a bucket, not {bucket!r}")
     forms: dict[str, Callable[[Page], str]] = {
         "table": as_text,
@@ -53,7 +59,7 @@ def trace(errors: bool, bucket: str | None, user: str | None, key: str | None, f
     form = forms.get(current().output, partial(json.dumps, separators=(",", ":")))
     named: set[str] = set()
     with connect() as client:
-        ask = partial(client.trace, errors=errors, bucket=bucket or "", user=user or "", key=key or "")
+        ask = partial(client.trace, errors=errors, bucket=bucket, user=user or "", key=key or "")
         client.members()  # a client learns the other peers only from its second request on
         first = ask()
         if errors and not first["requests"]:

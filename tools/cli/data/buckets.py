@@ -36,7 +36,7 @@ STILL_COUNTING = "some peers are still counting after a start; ask again in a mo
     "--key",
     "with_key",
     is_flag=True,
-    envvar=[],  # scripts use ATOLL_KEY for other things
+    envvar="ATOLL_MB_KEY",  # scripts use ATOLL_KEY for other things
     help="Also create an access key for this bucket alone, and print what an S3 client needs.",
 )
 @click.option(
