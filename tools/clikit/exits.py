@@ -131,8 +131,6 @@ def remedy(error: BaseException) -> str | None:
             "`atoll user list` shows its users, and `atoll key create --user NAME` makes a key for one\n"
             "  `atoll ls --all` shows the bucket's size without such a key"
         )
-    if error.code == "BucketAlreadyExists":
-        return "`atoll ls --all` shows an operator which tenant has it"
     if error.code == "NoSuchBucket":
         return "`atoll ls` lists the buckets, `atoll mb NAME` creates one"
     return None

@@ -86,12 +86,17 @@ class _Client(Client):
         """Raise OfOtherTenant if the peers tell this sender who has the bucket."""
         asked, tenant = self._last_owner
         if asked != bucket:
-            tenant = ""
-            with suppress(AtollError):
-                tenant = self.bucket(bucket, brief=True).tenant
+            tenant = tenant_of(self, bucket)
             self._last_owner = bucket, tenant
         if tenant:
             raise OfOtherTenant(bucket, tenant) from None
+
+
+def tenant_of(client: Client, bucket: str) -> str:
+    """The tenant that has the bucket; "" unless the peers tell, which they do only for operators."""
+    with suppress(AtollError):
+        return client.bucket(bucket, brief=True).tenant
+    return ""
 
 
 def _missing_bucket(error: NotFound) -> str:

@@ -236,7 +236,7 @@ def test_another_tenants_bucket_is_named(desk: Desk) -> None:
                  "put home.json theirs/a", "cp theirs/a theirs/b", "du theirs", "find theirs"):  # fmt: skip
         ran = desk(line)
         assert ran.code and "belongs to tenant twins" in ran.err and "atoll mb" not in ran.err, ran
-    assert "twins" in desk("stat theirs").out and "atoll ls --all" in desk("mb theirs").err
+    assert "twins" in desk("stat theirs").out and "belongs to tenant twins" in desk("mb theirs").err
     desk.script("bucket set theirs --tenant operators\nrb theirs")
 
 

@@ -11,7 +11,7 @@ from atoll.errors import AtollError, Conflict, Invalid
 from tools.cli.env_command import REGION, find_s3, for_caller
 from tools.clikit.common_options import current
 from tools.clikit.output import clean, emit_one, time_text
-from tools.clikit.session import client_of, note, resolve
+from tools.clikit.session import client_of, note, resolve, tenant_of
 
 
 def make_with_key(bucket: str, shards: int | None) -> None:
@@ -76,10 +76,7 @@ def _create(client: Client, bucket: str, shards: int | None) -> tuple[BucketKey,
 
 def _of_other_tenant(client: Client, bucket: str, error: Conflict) -> Conflict:
     """An operator who picks a name that is taken must not hand out a key to somebody's files by accident."""
-    try:
-        tenant = client.bucket(bucket).tenant
-    except AtollError:
-        return error
+    tenant = tenant_of(client, bucket)
     if not tenant:
         return error
     return Conflict(

@@ -13,7 +13,7 @@ import click
 
 from atoll.client.model import BucketInfo, ObjectInfo, Prefix, UsageInfo, name_of, parse_time
 from atoll.client.sync import Client
-from atoll.errors import AtollError
+from atoll.errors import AtollError, Conflict
 from tools.cli.data.earlier import Earlier, at_time
 from tools.cli.data.other_tenants import note_other_tenants, of_all_tenants
 from tools.clikit.candidates import buckets, objects
@@ -23,7 +23,7 @@ from tools.clikit.habits import NO_WILDCARDS
 from tools.clikit.limits import limits_text
 from tools.clikit.output import Column, Prose, Row, clean, emit, emit_one, shown, size_text, time_text, write
 from tools.clikit.rules import Case, excludes, needs, output
-from tools.clikit.session import BucketName, connect, note, split_target
+from tools.clikit.session import BucketName, connect, note, split_target, tenant_of
 
 _A_BUCKET = Case("a bucket", lambda given: given["target"])
 STILL_COUNTING = "some peers are still counting after a start; ask again in a moment"
@@ -62,7 +62,13 @@ def mb(bucket: str, with_key: bool, shards: int | None) -> None:
 
         return make_with_key(bucket, shards)
     with connect() as client:
-        new = client.create_bucket(bucket, shards=shards)
+        try:
+            new = client.create_bucket(bucket, shards=shards)
+        except Conflict as error:
+            if error.code == "BucketAlreadyExists" and (tenant := tenant_of(client, bucket)):
+                words = f"bucket {bucket!r} belongs to tenant {tenant}; choose another name"
+                raise Conflict(words, code=error.code) from None
+            raise
     if current().output != "table":
         emit_one({"bucket": bucket, "new": new}, bucket, [])
     note(f"bucket {bucket} made" if new else f"bucket {bucket} is yours already; nothing was changed")

@@ -14,7 +14,7 @@ export function othersHaveBuckets() {
     () => (words.value = "Other tenants may have buckets."),
   );
   const link = () => h("a", { href: to("~control", "buckets") }, "See all buckets");
-  return show(h("div", {}), () => words.value && h("p", { class: "soft" }, words.value, " ", link()));
+  return show(h("div", {}), () => words.value && h("p", { class: "soft other-tenants" }, words.value, " ", link()));
 }
 
 /** Why the peers call a drive missing. Only operators may describe the buckets of other tenants. @param {string} bucket */
