@@ -56,7 +56,7 @@ def s3_of(world: ClusterWorld, keys: tuple[str, str] | None = None, peer: int = 
     )  # fmt: skip
 
 
-class _BriskWorld(ClusterWorld):
+class BriskWorld(ClusterWorld):
     def command(self, index: int) -> list[str]:
         return [
             "tests.support.backup.brisk" if word == "tools.cli" else word for word in super().command(index)
@@ -78,7 +78,7 @@ def site(
     home.mkdir(parents=True)
     (home / "master").write_text(secrets.token_hex(32))
     environment = {"ATOLL_ENCRYPTION_KEY_FILE": str(home / "master")} | (environment or {})
-    kind = _BriskWorld if brisk else ClusterWorld
+    kind = BriskWorld if brisk else ClusterWorld
     with kind(
         home / "peers", peers, replicas=min(peers, 3), environment=environment, tls=tls, code=code
     ) as world:
