@@ -66,13 +66,15 @@ def note(event, arguments):
 
 class Output:
     def write(self, text):
-        states.add((gc.isenabled(), gc.get_threshold() == thresholds, gc.get_freeze_count() == frozen))
+        states.add((gc.isenabled(), gc.get_threshold() == thresholds, gc.get_freeze_count() > frozen))
+        while_running.append(gc.get_freeze_count())
     def flush(self):
         pass
 
 states, thresholds, frozen, sys.stdout = set(), gc.get_threshold(), gc.get_freeze_count(), Output()
+while_running = []
 sys.addaudithook(note)
-atexit.register(lambda: print("running", *states, "exit", gc.get_freeze_count() > frozen, file=sys.stderr))
+atexit.register(lambda: print("running", *states, "exit", gc.get_freeze_count() > max(while_running), file=sys.stderr))
 main()
 """
     ran = subprocess.run(
