@@ -61,10 +61,14 @@ def refuse_near_misses(
     """Raise UsageError if a variable is a near miss of one of the command's options. `flagged` names the parameters that
     were given on the command line. No variable could override those, and a script may pass its own variables to them."""
     meant, options = variables_of(command), option_keys(command)
+    # Some variables differ from their option's name, such as ATOLL_OBJECT_VERSION.
+    spellings = {variable.removeprefix("ATOLL_"): key for key, variable in meant.items()} | {
+        key: key for key in meant
+    }
     refused = [
         f"the variable {variable} is not read; {suggestion(near, command)} Rename or unset it"
         for variable, name in unread_variables(environment, {*meant.values(), *LOOKALIKES})
-        if (near := _near_miss(name, meant)) and options[near.lower()].name not in flagged
+        if (near := spellings.get(_near_miss(name, spellings))) and options[near.lower()].name not in flagged
     ]
     if refused:
         raise click.UsageError("\n".join(refused))

@@ -77,7 +77,7 @@ def test_a_script_may_pass_its_own_variable_to_a_flag(atoll: Atoll, monkeypatch:
 
 def test_every_command_refuses_each_of_its_variables_with_a_slip() -> None:
     for command in CLIENTS.values():
-        own = set(variables_of(command).values()) - {"ATOLL_OBJECT_VERSION"}
+        own = set(variables_of(command).values())
         slips = {f"ATOLL_{name[6:].replace('_', '')}" for name in own} | {f"{name}X" for name in own}
         slips -= own | LOOKALIKES
         with pytest.raises(click.UsageError) as refused:
