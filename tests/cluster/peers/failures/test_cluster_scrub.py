@@ -123,9 +123,11 @@ def logged(log: Path, line: str) -> bool:
 
 
 def noted(world: ClusterWorld) -> list[str]:
-    """The codes of the second peer's log entries about damage."""
+    """The codes of the second peer's log entries about damaged chunks. Those about missing chunks come and go at other
+    times, also in its earlier starts."""
     journal = world.json_of("/v1/cluster/log")["events"]
-    return [one["code"] for one in journal if (one["kind"], one["node"]["name"]) == ("damage", "peer-2")]
+    codes = [one["code"] for one in journal if one["node"]["name"] == "peer-2"]
+    return [code for code in codes if code in ("chunks_damaged", "chunks_mended")]
 
 
 def scrubbed(world: ClusterWorld, index: int) -> dict[str, int]:
