@@ -49,6 +49,7 @@ def test_find_selects_and_sorts(atoll: Atoll, box: str) -> None:
         "--name *.LOG": [],
         "--larger 30": [B],
         "--smaller 1": [ODD],
+        "--larger 4 --smaller 6": [KEEP],
         "--larger 5 --smaller 2kB": [A, Z],
         "--limit 2": [KEEP, B],
         "--reverse --limit 2": [Z, ODD],
@@ -77,7 +78,8 @@ def test_find_prints_the_records_and_times_of_ls(atoll: Atoll, box: str) -> None
 
 def test_find_refuses_conditions_that_cannot_be_meant(atoll: Atoll, box: str) -> None:
     for options in ("--larger none", "--larger 2kB --smaller 1kB", "--older-than 30", "--older-than 6M",
-                    "--older-than 9d --newer-than 1d", "--name logs/", "--name ''", "--limit 0"):  # fmt: skip
+                    "--older-than 9d --newer-than 1d", "--name logs/", "--name ''", "--limit 0",
+                    "--smaller 0", "--larger 4 --smaller 5"):  # fmt: skip
         ran = atoll("find", box, *shlex.split(options))
         assert (ran.code, ran.out) == (2, "") and options.split()[0] in ran.err, options
 

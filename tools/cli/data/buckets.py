@@ -124,9 +124,12 @@ def _list_buckets(client: Client, after: str | None, limit: int | None, everybod
     usage = _usage_by_bucket(client, everybody) if infos and current().output != "name" else {}
 
     def record(info: BucketInfo) -> Row:
-        held = usage.get(info.name)
-        figures = {"objects": held and held.objects, "size": held and held.bytes}
-        return info.to_json() | figures | ({"tenant": info.tenant} if everybody else {})
+        row = info.to_json() | {"objects": None, "size": None}
+        if held := usage.get(info.name):
+            row.update(objects=held.objects, size=held.bytes)
+        if everybody:
+            row["tenant"] = info.tenant
+        return row
 
     columns = [
         Column("CREATED", lambda row: time_text(parse_time(row["created"]))),

@@ -84,15 +84,15 @@ def du(target: str | None, depth: int, sort: str, everybody: bool) -> None:
         with Steps("counted") as steps:
             client.on_trouble(steps.say)
             rows: Iterable[Sum]
-            if everybody:  # an operator may not list the objects of other tenants
+            if everybody:  # only totals, because an operator may not list the objects of other tenants
                 usage = client.usage(everybody=True)
                 rows = [_total(line) for line in usage if line.kind == "bucket"]
+            elif place:
+                usage = [] if place.prefix and not explains else _usage(client)
+                rows = _place(client, place, depth, steps, _totals(usage))
             else:
-                usage = [] if place and place.prefix and not explains else _usage(client)
-                totals = _totals(usage)
-                rows = (
-                    _place(client, place, depth, steps, totals) if place else _buckets(client, steps, totals)
-                )
+                usage = _usage(client)
+                rows = _buckets(client, steps, _totals(usage))
             _print(_by_size(rows, place) if sort == "size" else rows, steps, usage, everybody)
         client.on_trouble(note)
         if everybody and not all(line.complete for line in usage):

@@ -51,8 +51,10 @@ class Selection:
                 raise click.UsageError(
                     f"--name {pattern!r} names no object; for all that is in a folder, write '**/FOLDER/**'"
                 )
-        if self.larger is not None and self.smaller is not None and self.larger >= self.smaller:
-            raise click.UsageError("no object can match; --larger needs a lower size than --smaller")
+        if self.smaller == 0:
+            raise click.UsageError("no object can match; for empty objects, write --smaller 1")
+        if self.larger is not None and self.smaller is not None and self.larger + 1 >= self.smaller:
+            raise click.UsageError("no object can match; no size lies between --larger and --smaller")
         if self.older_than and self.newer_than and self.newer_than >= self.older_than:
             raise click.UsageError(
                 "no object can match; --newer-than needs an earlier time than --older-than"

@@ -35,15 +35,17 @@ def note_other_tenants(client: Client) -> None:
         if client._run_steps(_others_have_buckets()):
             note(f"other tenants have buckets, which are not shown here; {command} lists them")
     except Invalid:
-        pass  # not the sender's to know
+        pass  # the sender may not list the buckets of all tenants
     except AtollError:
         note(f"cannot find out now whether other tenants have buckets; operators can try {command}")
 
 
 def _others_have_buckets() -> Steps[bool]:
-    # Asks for the role first, so that the commands of other users cause no refusals in the peers' logs.
+    # Asks for the role first, so that the question causes no refusal in the peers' logs for other users.
     me = yield read("/v1/auth/me", "who you are", dict[str, Any])
-    after = "" if me.get("operator") else None
+    if not me.get("operator"):
+        return False
+    after: str | None = ""
     while after is not None:
         query = wire.query({"all": "true", "limit": str(PROBE_PAGE), "after": after})
         page = yield read(f"/v1/buckets{query}", "list buckets", dict[str, Any])
