@@ -11,6 +11,7 @@ from __future__ import annotations
 import json
 import os
 import re
+from collections import Counter
 from datetime import UTC, datetime
 from itertools import zip_longest
 from typing import cast
@@ -23,7 +24,7 @@ from peer.base.linewriter import MAX_LINE_BYTES, STDOUT, LineWriter
 from peer.base.logs import PEER
 from peer.gateway.http.accounting import MIN_ERROR_STATUS, OTHER, STREAMED_BYTES
 from peer.gateway.http.context import Call, Context, Subject
-from peer.gateway.http.trace import Recorder, is_refusal
+from peer.gateway.http.trace import MAX_SOURCE_REFUSALS, Recorder, is_refusal
 from peer.identity.access.actions import Action
 from peer.identity.accounts.principal import ANONYMOUS, Principal
 from peer.objects.callers import ADDRESS
@@ -73,14 +74,9 @@ class AccessLog:
     def request(
         self, call: Call[Context], response: web.StreamResponse | None, status: int, took_s: float
     ) -> None:
-        """Log a finished request. In a bulk deletion, a key that has no result gets the request's status."""
-        for subject, result in zip_longest(call.to_delete, call.deleted):
-            if result is None:
-                self.item(call, subject, status, call.error)
-            elif isinstance(result, AtollError):
-                self.item(call, subject, result.status, result)
-            else:
-                self.item(call, subject, 204)
+        """Log a finished request."""
+        if call.to_delete:
+            self._deletions(call, status)
         if not self._wants(status, call.error, call.operation):
             return
         request, fields = call.request, _fields(call, _subject(call), status, call.error)
@@ -94,6 +90,27 @@ class AccessLog:
         fields["bytes_out"] = STREAMED_BYTES.get() or len(body or b"")
         fields["duration_ms"] = int(took_s * 1e5) / 100
         self._add(fields)
+
+    def _deletions(self, call: Call[Context], request_status: int) -> None:
+        """Log the keys of a bulk deletion. A key that has no result gets the request's status.
+
+        Anybody can have a thousand keys refused at once. So unless all lines are wanted, only as many are encoded as
+        the recorder would keep.
+        """
+        refusals = Counter[str]()
+        for subject, result in zip_longest(call.to_delete, call.deleted):
+            if result is None:
+                status, error = request_status, call.error
+            elif isinstance(result, AtollError):
+                status, error = result.status, result
+            else:
+                status, error = 204, None
+            if self.min_status and self._wants(status, error):
+                refusals[code := getattr(error, "code", "")] += 1
+                if refusals[code] > MAX_SOURCE_REFUSALS:
+                    self.recorder.drop_refusal()
+                    continue
+            self.item(call, subject, status, error)
 
     def item(
         self, call: Call[Context], subject: Subject, status: int, error: BaseException | None = None, **more: object
@@ -176,8 +193,8 @@ def _fields(call: Call[Context], subject: Subject, status: int, error: BaseExcep
         "operation": call.operation,
         "action": action._name_ if isinstance(action, Action) else action,
         "bucket": bucket,
-        "key": "" if bucket in _API_PATH_ROOTS else _text(key),
-        "version": version,
+        "key": "" if _is_api_path(bucket, key) else _text(key),
+        "version": version and version[:MAX_LINE_BYTES],
         "status": status,
     }
     if call.link_id:
@@ -198,8 +215,14 @@ def _omit_signatures(fields: Fields, *names: str) -> None:
         fields[name] = fields[name] and _SIGNED_QUERY.sub(r"\1...", str(fields[name]))
 
 
+def _is_api_path(bucket: str, key: bytes) -> bool:
+    """A path that begins with several slashes has an empty bucket, and its first segment in the key."""
+    return (bucket or _text(key).lstrip("/").partition("/")[0]) in _API_PATH_ROOTS
+
+
 def _text(key: bytes) -> str:
-    return key.decode("utf-8", "backslashreplace")
+    """A refused name may have megabytes, and `_line` would escape it again each time that it halves it."""
+    return key[:MAX_LINE_BYTES].decode("utf-8", "backslashreplace")
 
 
 def _cause(error: AtollError, bucket: str) -> str:

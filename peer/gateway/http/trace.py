@@ -133,6 +133,10 @@ class Recorder:
         if self.is_watched and (refused or fields.get("action") != ROUTE):
             self._requests.append(self._request_series.line(fields, text))
 
+    def drop_refusal(self) -> None:
+        """Count a refusal that gets no line, so that a reader learns of the gap."""
+        self._refusal_series.newest += 1
+
     def on_trace(self, asked: Trace, reply: Reply[TraceOk]) -> None:
         reply(self._read_refusals(asked) if asked.refusals else self._read_requests(asked))
 

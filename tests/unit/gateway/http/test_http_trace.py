@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import base64
+import hashlib
 import json
 from typing import Any
 
 import pytest
 
+from peer.base.linewriter import MAX_LINE_BYTES
 from peer.gateway.http import accesslog, trace
+from peer.gateway.http.accounting import MIN_ERROR_STATUS
 from peer.gateway.http.trace import Recorder
 from peer.replication.messages import Trace, TraceOk
 from tests.support.s3.inside import SimS3, request_of
@@ -63,3 +67,42 @@ def test_requests_cost_a_line_only_during_a_lease(monkeypatch: pytest.MonkeyPatc
         assert made == [403, 200, 200]  # the first request after the lease notices its end
         late = read(log.recorder, start)
         assert late.series != start.series and not late.lines
+
+
+@pytest.fixture
+def recorder(monkeypatch: pytest.MonkeyPatch) -> Recorder:
+    log = accesslog.ACCESS_LOG
+    monkeypatch.setattr(log, "recorder", Recorder(log._set_min_status))
+    monkeypatch.setattr(log, "min_status", MIN_ERROR_STATUS)
+    return log.recorder
+
+
+def test_a_refused_bulk_deletion_costs_only_the_lines_that_are_kept(
+    recorder: Recorder, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Goal: one anonymous request cannot make a peer encode a thousand lines, or a name of megabytes."""
+    encode, key_sizes = accesslog._line, []
+    monkeypatch.setattr(
+        accesslog, "_line", lambda fields: key_sizes.append(len(fields["key"])) or encode(fields)
+    )
+    keys = ["x" * 100_000, *map(str, range(999))]
+    body = f"<Delete>{''.join(f'<Object><Key>{key}</Key></Object>' for key in keys)}</Delete>".encode()
+    headers = {
+        "host": "localhost",
+        "content-length": str(len(body)),
+        "content-md5": base64.b64encode(hashlib.md5(body).digest()).decode(),
+    }
+    start = read(recorder, refusals=True)
+    with SimS3() as s3:
+        s3.ask("PUT", "/photos")
+        s3.send(request_of("POST", "/photos?delete", headers, body))
+    reply = read(recorder, start, refusals=True)
+    assert len(key_sizes) == len(reply.lines) and len(reply.lines) + reply.dropped == len(keys)
+    assert max(key_sizes) == MAX_LINE_BYTES and json.loads(reply.lines[0])["truncated"]
+
+
+def test_a_link_with_a_doubled_slash_at_the_s3_port_shows_no_token(recorder: Recorder) -> None:
+    with SimS3() as s3:
+        for path in ("//s/token", "///v1/links/token", "//photos/a"):
+            s3.send(request_of("GET", path, {"host": "localhost"}, b""))
+    assert [json.loads(line)["key"] for line in read(recorder, refusals=True).lines] == ["", "", "photos/a"]
