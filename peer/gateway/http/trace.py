@@ -31,11 +31,22 @@ MAX_REPLY_LINES: Final = 500
 _EVERYDAY_STATUSES: Final = (404, 412, 416, GONE)
 _EVERYDAY_CODES: Final = ("BucketAlreadyOwnedByYou", "SecondFactorRequired")
 _NOT_EVERYDAY_CODES: Final = ("NoSuchBucket", "NoSuchUpload")
+_PROBES: Final = (
+    ("get_bucket", "NoSuchBucket"),
+    ("change_account", "NoSuchBucket"),
+    ("view_cluster", "AccessDenied"),
+)
+"""Operations and codes by which Atoll's own clients find out what exists, and what they may see."""
 
 
 def is_refusal(status: int, code: str, operation: str) -> bool:
     """Whether an answer is an error that working programs do not get every day, as they get that for a missing object."""
-    if status < MIN_ERROR_STATUS or operation == HEALTH or code in _EVERYDAY_CODES:
+    if (
+        status < MIN_ERROR_STATUS
+        or operation == HEALTH
+        or code in _EVERYDAY_CODES
+        or (operation, code) in _PROBES
+    ):
         return False
     return status not in _EVERYDAY_STATUSES or code in _NOT_EVERYDAY_CODES
 

@@ -254,7 +254,7 @@ class AccessKeys:
         """Return an access key by its public id, even if it has expired. Raises NotFound."""
         key = await self._find(access_key, self._read)
         if key is None:
-            raise _no_key(access_key)
+            raise no_key(access_key)
         return key
 
     async def cached(self, access_key: str) -> AccessKey | None:
@@ -451,7 +451,9 @@ def _revoked(access_key: str) -> Conflict:
     )
 
 
-def _no_key(access_key: str) -> NotFound:
+def no_key(access_key: str) -> NotFound:
     return NotFound(
-        f"there is no access key {access_key[:80]!r}; `atoll key list` shows yours", code="NoSuchAccessKey"
+        f"there is no access key {access_key[:80]!r}, or it was revoked; `atoll key list` shows yours, and with --all"
+        " operators see everybody's",
+        code="NoSuchAccessKey",
     )

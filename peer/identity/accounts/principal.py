@@ -80,7 +80,13 @@ class Principal:
                 if not key
                 else f"{key[:80].decode('utf-8', 'replace')!r} in bucket {bucket!r}"
             )
-            raise Denied(f"access key {self.access_key} may not {action} {what}; use another key")
+            refusal = f"access key {self.access_key} may not {action} {what}"
+            error = Denied(f"{refusal}; use another key")
+            if self.grants and not self.sees_bucket(bucket):  # the name may be mistyped
+                error.add_note(
+                    f"{refusal}; it is for {', '.join(sorted({one.bucket for one in self.grants}))}"
+                )
+            raise error
 
     def need_no_grants(self, bucket: str) -> None:
         """An access key with grants may access objects, but not change the bucket itself."""

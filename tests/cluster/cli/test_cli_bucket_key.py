@@ -50,6 +50,7 @@ def test_the_key_opens_its_bucket_alone_and_a_repeat_revokes_nothing(
 ) -> None:
     first = ok(atoll, f"mb {name} --key --shards 2 -o json").json
     assert ok(atoll, f"stat {name} -o json").json["shards"] == 2
+    assert not ok(atoll, f"trace --errors --for 0 --bucket {name}").out
     again = ok(atoll, f"mb {name} --key")
     assert first["new"] and f"earlier keys stay valid: {first['access_key']}" in again.err
     assert re.search(rf"user +{name}-app\n", again.out) and first["endpoint"] in again.out
@@ -63,8 +64,10 @@ def test_the_key_opens_its_bucket_alone_and_a_repeat_revokes_nothing(
     with pytest.raises(ClientError, match="AccessDenied"):
         s3.list_objects_v2(Bucket=bucket)
 
+    assert f"; it is for {name}" in ok(atoll, f"trace --errors --for 0 --key {first['access_key']}").out
+
     s3.delete_object(Bucket=name, Key="page")
-    ok(atoll, f"rb {name}")
+    assert f"a new bucket of that name: {first['access_key']} " in ok(atoll, f"rb {name}").err
     assert (
         f"former bucket of this name open this one: {first['access_key']}"
         in ok(atoll, f"mb {name} --key").err

@@ -15,7 +15,7 @@ from atoll.client.model import BucketInfo, ObjectInfo, Prefix, UsageInfo, name_o
 from atoll.client.sync import Client
 from atoll.errors import AtollError, Conflict
 from tools.cli.data.earlier import Earlier, at_time
-from tools.cli.data.other_tenants import note_other_tenants, of_all_tenants
+from tools.cli.data.other_tenants import note_other_tenants, of_all_tenants, who_am_i
 from tools.clikit.candidates import buckets, objects
 from tools.clikit.common_options import connects, current, lists
 from tools.clikit.exits import PARTLY
@@ -81,7 +81,22 @@ def rb(bucket: str) -> None:
     """Remove an empty bucket. Old versions and delete markers count as content. Unfinished uploads are discarded."""
     with connect() as client:
         client.delete_bucket(bucket)
-    note(f"bucket {bucket} removed")
+        note(f"bucket {bucket} removed")
+        if keys := _keys_that_name(client, bucket):
+            note(
+                clean(
+                    f"these keys will open a new bucket of that name: {' '.join(keys)}; `atoll key revoke KEY` ends one"
+                )
+            )
+
+
+def _keys_that_name(client: Client, bucket: str) -> list[str]:
+    """The access keys with a grant for the bucket, as far as the sender may list them."""
+    try:
+        keys = client.access_keys(everybody=bool(client._run_steps(who_am_i()).get("operator")))
+    except AtollError:
+        return []
+    return [key.access_key for key in keys if any(grant.bucket == bucket for grant in key.grants or ())]
 
 
 @click.command()

@@ -40,9 +40,14 @@ def note_other_tenants(client: Client) -> None:
         note(f"cannot find out now whether other tenants have buckets; operators can try {command}")
 
 
+def who_am_i() -> Steps[dict[str, Any]]:
+    """Ask this before a question for operators, which would leave a refusal in the peers' logs for other users."""
+    me: dict[str, Any] = yield read("/v1/auth/me", "who you are", dict[str, Any])
+    return me
+
+
 def _others_have_buckets() -> Steps[bool]:
-    # Asks for the role first, so that the question causes no refusal in the peers' logs for other users.
-    me = yield read("/v1/auth/me", "who you are", dict[str, Any])
+    me = yield from who_am_i()
     if not me.get("operator"):
         return False
     after: str | None = ""

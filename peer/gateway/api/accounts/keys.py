@@ -21,7 +21,7 @@ from peer.identity.access.vocabulary import LIST_KEYS, MAKE_KEY, REVOKE_KEY
 from peer.identity.accounts import records
 from peer.identity.accounts.applications import application_user
 from peer.identity.accounts.key_use import LastUse
-from peer.identity.accounts.keys import Given, Issued, Made
+from peer.identity.accounts.keys import Given, Issued, Made, no_key
 from peer.identity.accounts.policies import is_within, narrowing, need_within
 from peer.identity.accounts.schema import (
     AccessKey,
@@ -324,10 +324,7 @@ async def find_key(call: Call, access_key: str) -> tuple[records.AccessKey, str]
         principal.need_user()
     key = await accounts.keys.get(access_key)
     if key.user != principal.caller.user and not principal.operator:
-        raise NotFound(
-            f"there is no access key {access_key[:80]!r}; `atoll key list` shows yours",
-            code="NoSuchAccessKey",
-        )
+        raise no_key(access_key)
     need_within(key, principal)
     return key, (await accounts.users.get(key.user)).name
 
