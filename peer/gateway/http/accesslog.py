@@ -32,8 +32,11 @@ from peer.objects.callers import ADDRESS
 Fields = dict[str, object]
 _CLIENT_TEXT = re.compile(r"""(?<!\w)b?['"].*['"]|(?<!\S)\S*[=&%]\S*""", re.DOTALL)
 """Matches what an error may quote from the request: text between quotation marks, and pieces of a query."""
-_SIGNED_QUERY = re.compile(r"(?is)((?:signature|signed|security-token|customer-key)(?:=|%3D)).+")
-"""The secrets of a signed URL. They become part of a name if a program encodes the URL once more."""
+_SIGNED_QUERY = re.compile(
+    r"(?is)((?:signature|signed|security-token|customer-key)(?:=|%3D)|(?:^|/)(?:s|links)/(?=[\w-]{30})).+"
+)
+"""The secrets of a signed URL, and the token of a link. They become part of a name if a program encodes the URL once
+more, or a proxy sends a link to the S3 port."""
 _API_PATH_ROOTS = ("s", "v1")
 """First segments of API paths. The S3 port would log the rest as a key, but it may be a share link's token."""
 _CAUSES = {

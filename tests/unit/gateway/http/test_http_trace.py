@@ -106,3 +106,11 @@ def test_a_link_with_a_doubled_slash_at_the_s3_port_shows_no_token(recorder: Rec
         for path in ("//s/token", "///v1/links/token", "//photos/a"):
             s3.send(request_of("GET", path, {"host": "localhost"}, b""))
     assert [json.loads(line)["key"] for line in read(recorder, refusals=True).lines] == ["", "", "photos/a"]
+
+
+def test_a_link_behind_a_prefix_at_the_s3_port_shows_no_token(recorder: Recorder) -> None:
+    with SimS3() as s3:
+        for path in (f"/files/s/{'t' * 32}/a", f"/files/x/v1/links/{'t' * 32}", "/files/s/a"):
+            s3.send(request_of("GET", path, {"host": "localhost"}, b""))
+    keys = [json.loads(line)["key"] for line in read(recorder, refusals=True).lines]
+    assert keys == ["s/...", "x/v1/links/...", "s/a"]
