@@ -318,7 +318,7 @@ class AsyncClient(AllOperations, CoroutineClient):
         if self._learning.locked() and not self._core.waits_to_learn(transfer=transfer):
             return
         async with self._learning:
-            await self._run_steps(cluster.refresh(self._core))
+            await self._run_steps(cluster.refresh(self._core, transfer=transfer))
 
     async def send(
         self, url: str, request: Request, waiting: Waiting, body: AsyncMetered | None = None

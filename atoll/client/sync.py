@@ -343,7 +343,7 @@ class Client(AllOperations, BlockingClient):
         if not self._learning.acquire(blocking=self._core.waits_to_learn(transfer=transfer)):
             return
         try:
-            self._run_steps(cluster.refresh(self._core))
+            self._run_steps(cluster.refresh(self._core, transfer=transfer))
         finally:
             self._learning.release()
 

@@ -356,21 +356,39 @@ def lookup(
     return read(path, what, dict[str, Any], patience_s)
 
 
-def refresh(core: Core) -> Steps[None]:
+def refresh(core: Core, *, transfer: bool) -> Steps[None]:
     """Refresh the list of peers and the chunk size, unless another request has done so meanwhile. An AtollError is
-    swallowed: the request that follows would fail for the same reason."""
+    swallowed: the request that follows would fail for the same reason. `transfer`: as for `Core.should_learn`."""
     if not core.time_to_learn():
         return
+    if core.awaits_first_search:
+        yield from _search(core)
+        if not transfer:
+            return  # the cluster's state takes seconds while any peer hangs, and one request does not need it
+    elif core.find_endpoints is not None:
+        if (yield from _learn(core)):
+            return
+        yield from _search(core)
+    if not (yield from _learn(core)):
+        core.learned_nothing()
+
+
+def _search(core: Core) -> Steps[None]:
+    assert core.find_endpoints is not None
+    core.begin_at((yield core.find_endpoints))
+
+
+def _learn(core: Core) -> Steps[bool]:
+    """Returns whether a peer has described the cluster."""
     try:
-        if core.find_endpoints is not None:
-            core.book.begin_at((yield core.find_endpoints))
         try:
             info = yield cluster(SIDE_PATIENCE_S)
         except Denied:
             info = yield directly(members(SIDE_PATIENCE_S))
         core.learn(info)
     except AtollError:
-        core.learned_nothing()
+        return False
+    return True
 
 
 def owners(bucket: str, key: str) -> Steps[list[str]]:

@@ -79,6 +79,7 @@ class Core:
         self._learn_at = 0.0
         self.find_endpoints: Callable[[], Sequence[str]] | None = None
         """Returns the endpoints to begin with, and may block. Set for a client of a profile, until it knows the cluster."""
+        self._has_searched = False
         # otherwise all forked processes would choose the same peers at the same times
         in_child(self, lambda core: core._rng.seed())
 
@@ -97,7 +98,7 @@ class Core:
         That is so if a refresh is due (`time_to_learn`), with two exceptions for requests that transfer no object
         (`transfer` False). The client's first request skips it, so that a short command sends only one request. A
         pinned client skips it, because it needs only the chunk size, for transfers. A client that has yet to
-        `find_endpoints` never skips it.
+        `find_endpoints` never skips it, but the refresh of its first request ends with that search.
         """
         self._requests += 1
         if not transfer and self.find_endpoints is None and (self._requests < 2 or self.book.pinned):
@@ -110,7 +111,16 @@ class Core:
 
     def waits_to_learn(self, *, transfer: bool) -> bool:
         """Whether a request must wait for a refresh that another one has begun."""
-        return not self._learned and (transfer or self.find_endpoints is not None)
+        return not self._learned and (transfer or self.awaits_first_search)
+
+    @property
+    def awaits_first_search(self) -> bool:
+        return self.find_endpoints is not None and not self._has_searched
+
+    def begin_at(self, endpoints: Sequence[str]) -> None:
+        """Take over the result of `find_endpoints`."""
+        self.book.begin_at(endpoints)
+        self._has_searched = True
 
     def time_to_learn(self) -> bool:
         """Whether it is time to ask for the peers of the cluster again."""

@@ -43,6 +43,22 @@ def test_any_first_request_goes_on_at_other_machines(
         client.buckets()
 
 
+def test_a_single_request_does_not_involve_other_peers(cluster: FakeCluster) -> None:
+    for peer in cluster.peers:
+        peer.seen.clear()
+    with Client.from_profile() as client:
+        client.stat("box", "k")
+    assert [method for peer in cluster.peers for method, _ in peer.seen] == ["POST", "HEAD"]
+    assert len(cluster.peers[0].seen) == 2
+
+
+def test_a_later_request_goes_on_at_other_machines(cluster: FakeCluster) -> None:
+    with Client.from_profile() as client:
+        client.stat("box", "k")
+        cluster.peers[0].kill()
+        assert client.exists("box", "k")
+
+
 def test_the_asynchronous_client_searches_outside_its_loop(
     cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
