@@ -102,15 +102,16 @@ class _Ranges(io.RawIOBase):
             self._position += self._download.readinto(room)
         except (Conflict, NotFound, KeyNeeded) as error:
             self._drop()
-            if self._version is not None or self._info.version in (None, "null"):
-                raise (error if isinstance(error, NotFound) else self._replaced()) from None
+            lost = error if isinstance(error, NotFound) else self._replaced()
+            if self._version is not None:
+                raise lost from None
             # The version is named only now, because that needs a further right.
-            self._version = self._info.version
+            self._version = self._info.version or "null"
             try:
                 self._download = self._request(len(room))
-            except Denied:
+            except Conflict, Denied, KeyNeeded, NotFound:
                 self._version = None
-                raise self._replaced() from None
+                raise lost from None
         if self._position == self._stop:
             self._drop()
 

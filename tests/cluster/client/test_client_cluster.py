@@ -141,7 +141,9 @@ def test_an_open_file_keeps_its_version_or_fails(cluster: ClusterWorld, bucket: 
             with pytest.raises(Conflict):
                 file.read(1)
         client.set_versioning(bucket, enabled=True)
-        client.put(bucket, "k", body)
+        with client.open(bucket, "k") as older_than_versioning:
+            client.put(bucket, "k", body)
+            assert older_than_versioning.read() == b"shorter"
         with client.open(bucket, "k") as replaced, client.open(bucket, "k") as deleted:
             client.put(bucket, "k", body[::-1])
             assert replaced.read() == body and client.exists(bucket, "k")
