@@ -33,7 +33,7 @@ from tests.support.waiting import wait_until
 READS = """access_keys audit backups bucket bucket_setting buckets cluster epochs events exists faults get health history
 lifecycle list list_page log lookup members node nodes notifications open ready ring same_bytes shares stat tags targets
 check_access_key damaged groups made_with_access_key moves policies preview_move providers sign_in_providers
-tenant tenants uploads usage user users versions views workers"""
+tenant tenants trace uploads usage user users versions views workers"""
 NO_REQUESTS = "close from_profile on_trouble send"
 UNKNOWN = object()
 """The result of a write that has raised UnknownOutcome."""
@@ -390,6 +390,14 @@ def _is_not_made_or_deleted_again(s: ClientPair, what: str, more: dict[str, Any]
 
 
 # things with a new id each time
+
+
+@writes("create_bucket_key")
+def test_a_key_for_a_bucket_is_not_made_twice(s: ClientPair) -> None:
+    bucket = s.bucket()
+    assert s.lose("create_bucket_key", bucket) is UNKNOWN
+    keys = s.other.access_keys(everybody=True)
+    assert sum(grant.bucket == bucket for key in keys for grant in key.grants or ()) == 1
 
 
 @writes("create_access_key", "revoke_access_key", "make_sign_in_link")
