@@ -435,7 +435,7 @@ def run(arguments: Sequence[str] | None = None) -> int:
     except click.exceptions.Exit as ended:
         return ended.exit_code
     except click.UsageError as problem:
-        _advised(problem).show()
+        _advised(problem, sys.argv[1:] if arguments is None else arguments).show()
         return USAGE
     except click.ClickException as problem:
         click.echo(f"atoll: {problem.format_message()}", err=True)
@@ -451,11 +451,17 @@ def run(arguments: Sequence[str] | None = None) -> int:
     return result if isinstance(result, int) else 0
 
 
-def _advised(problem: click.UsageError) -> click.UsageError:
+def _advised(problem: click.UsageError, arguments: Sequence[str]) -> click.UsageError:
     """The error, with Atoll's way if it is about an option that other programs have."""
     from tools.clikit.habits import OPTIONS, way
 
-    if isinstance(problem, click.NoSuchOption) and (advice := way(OPTIONS, problem.option_name)):
+    if not isinstance(problem, click.NoSuchOption) or problem.ctx is None:
+        return problem
+    own = {name for parameter in problem.ctx.command.params for name in parameter.opts}
+    for word in arguments:  # click takes `-name` for `-n`
+        if word.startswith(problem.option_name) and f"-{word}" in own:
+            return click.UsageError(f"No such option {word}: write -{word}", problem.ctx)
+    if advice := way(OPTIONS, problem.option_name):
         return click.UsageError(f"No such option {problem.option_name}: {advice}", problem.ctx)
     return problem
 

@@ -163,6 +163,8 @@ def test_cp_reads_a_secret_from_stdin_once(atoll: Atoll) -> None:
         ("ls --json", 2, "-o json"),
         ("--json ls", 2, "-o json"),
         ("rm -r box --dryrun", 2, "atoll ls -r"),
+        ("find box -name x", 2, "write --name"),
+        ("admin trace dev", 2, "atoll trace"),
         ("ls dev:box", 2, "--profile dev"),
         ("mb dev/new", 2, "--profile dev"),
         ("rm box/*.txt", 3, "does not expand"),
