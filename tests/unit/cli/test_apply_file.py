@@ -188,7 +188,17 @@ def test_a_setting_may_be_short_a_table_a_json_text_or_in_the_form_of_aws(file: 
 
 
 def test_the_file_has_every_option_that_sets_something_and_every_setting_with_a_route() -> None:
-    acts = {"reset-factors", "end-sessions", "no-password", "open", "yes", "no-input", "output", "config"}
+    acts = {
+        "reset-factors",
+        "end-sessions",
+        "no-password",
+        "open",
+        "key",
+        "yes",
+        "no-input",
+        "output",
+        "config",
+    }
     flag_of = {"enabled": "enable", "policies": "policy", "groups": "group", "ca-file": "provider-ca-file"}
     flag_of |= {f"{flag}s": flag for flag in ("rule", "audience", "scope")}
     commands = {
