@@ -36,6 +36,8 @@ RELEASED: dict[type[Record], tuple[str, str, str]] = {
     m.AuditOk: ("00", "token backs", ""),
     m.UsageOk: ("00", "held reserved may_lack_rows others_behind", ""),
     m.InfoOk: ("00", "report", "about"),
+    m.KeyUseOk: ("00", "days began_us gap_us", ""),
+    m.TraceOk: ("00", "series newest dropped lines", ""),
     m.KeysOk: ("00", "in_use top is_settled problem", ""),
     m.ClockOk: ("00", "own_us trusted_us", "is_set_back misdated"),
     m.BackupPullOk: ("00", "entries journal number end", ""),
