@@ -56,7 +56,9 @@ WITHOUT_STEP = {
         POST /v1/dev/{verb}, POST /v1/cluster/workers/{worker}/{verb}, POST /v1/cluster/encryption,
         PUT ~/cors, DELETE ~/cors, PUT ~/tagging, DELETE ~/tagging, PUT bucket cors, DELETE bucket cors,
         PUT bucket tagging, DELETE bucket tagging, DELETE bucket analytics, DELETE bucket intelligent-tiering,
-        DELETE bucket inventory, DELETE bucket metrics, DELETE bucket replication, POST /v1/shares/seen, POST ~/get""",
+        DELETE bucket inventory, DELETE bucket metrics, DELETE bucket replication, POST /v1/shares/seen, POST ~/get,
+        POST /v1/trace""",
+    "makes a user and a key with the code of their own routes, which have steps; see test_cli_bucket_key.py": "POST ~/keys",
     "S3's form of a setting that has a step; test_bucket_settings.py shows that both ports store the same": """
         PUT bucket versioning, PUT bucket object-lock, PUT bucket lifecycle, DELETE bucket lifecycle, PUT bucket policy,
         DELETE bucket policy, PUT bucket website, DELETE bucket website, PUT bucket publicAccessBlock,
