@@ -300,6 +300,9 @@ class TenantData:
         found = [self.made("GET", path) for path in paths]
         for share in found[paths.index("/v1/shares")]["shares"]:
             share.pop("url")  # contains the address of the answering peer
+        for key in found[paths.index("/v1/keys")]["keys"]:
+            for name in ("last_used", "last_used_exact", "unused_since"):  # a refused request is a use, too
+                key.pop(name, None)
         return found
 
 
