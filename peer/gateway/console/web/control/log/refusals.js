@@ -74,7 +74,7 @@ export function refusals() {
       ".",
     ),
     h("p", { class: "notice-line", hidden: () => !missing.value }, () => missing.value),
-    each(h("ol", {}), () => rows.value ?? [], (row) => row.id, item),
+    each(h("ol", { tabindex: 0, "aria-label": "Refusals" }), () => rows.value ?? [], (row) => row.id, item),
     h(
       "p",
       { class: "soft", hidden: () => rows.value?.length !== 0 },
