@@ -19,7 +19,6 @@ from itertools import takewhile
 from typing import Final
 
 from atoll.errors import Conflict, Full, NotFound
-from peer.identity.accounts.links import Links
 from peer.identity.accounts.records import CONFIRMED, SHARE_ID, Link, Moving, updated
 from peer.identity.accounts.service import Accounts
 from peer.identity.accounts.sweep import Rule
@@ -78,7 +77,7 @@ class ShareIds:
         self._objects = objects
         self._replica = replica
 
-    async def checked(self, link: Link, links: Links) -> Link:
+    async def checked(self, link: Link, accounts: Accounts) -> Link:
         """Return the link as GUEST-8 wants it: unchanged, ended, revived, or with an id. No move may be announced."""
         if not id_key_of(link):
             return link
@@ -93,14 +92,14 @@ class ShareIds:
             if not await self._can_check(link, cached=True):
                 return link
             if head is not None and head.share_id == link.share_id and _is_unchecked_file_link(link):
-                link = await self._confirmed_file(link, head, links)
+                link = await self._confirmed_file(link, head, accounts)
             if head is None or head.share_id != link.share_id:
                 if link.is_prefix and not link.lost_files and await self._has_outlived_marker(link):
                     # Only the sweep stores a missing marker, because the files may be about to be deleted, too.
                     is_missing = head is None or head.is_marker
                     return link if is_missing else await self.identified(link, link.share_id)
                 return self._ended(link, head)
-            if link.moving is None or not await self._is_back(link, link.moving, head, links):
+            if link.moving is None or not await self._is_back(link, link.moving, head, accounts):
                 return link
             return link.revived()
 
@@ -152,12 +151,12 @@ class ShareIds:
                 after = page.next
         return []
 
-    async def settle(self, link: Link, links: Links) -> Link:
+    async def settle(self, link: Link, accounts: Accounts) -> Link:
         """Store what `checked` returns."""
-        checked = await self.checked(link, links)
-        return link if checked == link else await links.relocate(link, checked)
+        checked = await self.checked(link, accounts)
+        return link if checked == link else await accounts.links.relocate(link, checked)
 
-    async def confirm_folder(self, link: Link, links: Links) -> None:
+    async def confirm_folder(self, link: Link, accounts: Accounts) -> None:
         """Record the age of a folder's newer files, so that it can outlive its marker and its older files."""
         with as_system():
             files = await self.files(link.bucket, id_key_of(link))
@@ -165,7 +164,7 @@ class ShareIds:
                 return
             marker = await self._head_of(link)  # after the files, which may otherwise be the next folder's
         if marker is not None and marker.share_id == link.share_id:
-            await links.relocate(
+            await accounts.links.relocate(
                 link, updated(link, {CONFIRMED: max(file.occupied_since_us for file in files)})
             )
 
@@ -177,26 +176,38 @@ class ShareIds:
             return bool(id_key_of(link)) and is_unchecked and link.moving is None
 
         async def check(link: Link) -> None:
-            await self.settle(link, accounts.links)
+            await self.settle(link, accounts)
 
         return Rule(table=accounts.tables.links, over=is_due, update=check)
 
-    async def _confirmed_file(self, link: Link, head: Head, links: Links) -> Link:
+    async def _confirmed_file(self, link: Link, head: Head, accounts: Accounts) -> Link:
         """0.36 gave a folder's id to files in it, so an earlier file of this name may have had the same id. If that cannot
         be ruled out, the link gets an id that no file has, and so ends for good."""
-        is_doubtful = not await self._is_as_old_as(link, head) and await self._has_id_of_folder(link, links)
+        is_doubtful = not await self._is_as_old_as(link, head) and await self._may_have_id_of_folder(
+            link, accounts
+        )
         share_id = self._objects.new_share_id() if is_doubtful else link.share_id
         return updated(link, {SHARE_ID: share_id, CONFIRMED: head.occupied_since_us})
 
-    async def _has_id_of_folder(self, link: Link, links: Links) -> bool:
-        """A mirror may have deleted the folder's marker. Then only the folder's links, also ended ones, have its id."""
-        markers = [await self.head_at(link.bucket, folder) for folder in folders_above(link.key)]
+    async def _may_have_id_of_folder(self, link: Link, accounts: Accounts) -> bool:
+        """A mirror may have deleted the marker that had the id. Then the folder's links still have it. If those are gone,
+        too, the audit log shows only that the folder once had some id."""
+        markers = {folder: await self.head_at(link.bucket, folder) for folder in folders_above(link.key)}
         if not markers:  # it is in no folder
             return False
-        if any(marker and marker.share_id == link.share_id for marker in markers):
+        if any(marker and marker.share_id == link.share_id for marker in markers.values()):
             return True
-        others = await links.into(await self._objects.buckets.find(link.bucket, cached=True))
-        return any(other.is_prefix and other.share_id == link.share_id for other in others)
+        others = await accounts.links.into(await self._objects.buckets.find(link.bucket, cached=True))
+        if any(other.is_prefix and other.share_id == link.share_id for other in others):
+            return True
+        for folder, marker in markers.items():
+            marked_us = math.inf if marker is None or marker.is_marker else marker.modified_us
+            if (
+                marked_us > link.created_us
+                and await accounts.audit.first_shared_us(link.bucket, folder) < marked_us
+            ):
+                return True
+        return False
 
     async def _is_as_old_as(self, link: Link, head: Head) -> bool:
         """Whether the file's versions show that it has not been deleted since the link was made."""
@@ -246,7 +257,7 @@ class ShareIds:
         files = await self.files(link.bucket, id_key_of(link), SAMPLE_SIZE)
         return any(_belongs_to_shared_folder(link, head) for head in files)
 
-    async def _is_back(self, link: Link, ending: Moving, head: Head, links: Links) -> bool:
+    async def _is_back(self, link: Link, ending: Moving, head: Head, accounts: Accounts) -> bool:
         """Whether an object with the id of an ended link is its restored file or folder."""
         if link.is_prefix:
             has_files = not head.is_implied or await self.has_files(link)
@@ -255,7 +266,7 @@ class ShareIds:
         if (counter_of(continued) if continued else head.modified_us) <= ending.since_us:
             return True
         # 0.36 also gave a folder's id to files in it, regardless of what had their names before.
-        return not await self._has_id_of_folder(link, links)
+        return not await self._may_have_id_of_folder(link, accounts)
 
     async def _was_reused(self, link: Link, ending: Moving, marker: Head) -> bool:
         """Whether a restored folder also holds files that were stored under its name while it was deleted."""

@@ -68,7 +68,7 @@ class SharedFolders:
 
     def __init__(self, objects: Objects, replica: Replica, accounts: Accounts) -> None:
         self._objects = objects
-        self._links = accounts.links
+        self._accounts = accounts
         self._table = accounts.tables.links
         self._env = replica.env
         self._ids = ShareIds(objects, replica)
@@ -122,7 +122,7 @@ class SharedFolders:
         named: dict[Folder, list[Link]] = {}
         for bucket in buckets.values():
             with suppress(Conflict, Full):  # its links cannot be listed, but its markers can be deleted
-                for link in filter(_is_of_folder, await self._links.into(bucket)):
+                for link in filter(_is_of_folder, await self._accounts.links.into(bucket)):
                     named.setdefault(Folder(link.bucket_id, id_key_of(link)), []).append(link)
         jobs: list[Job] = []
         for folder in folders:
@@ -158,10 +158,10 @@ class SharedFolders:
         living = []
         for link in links:
             with suppress(NotFound):  # it was revoked
-                if not (link.is_partial or (link := await self._ids.settle(link, self._links)).lost_files):
+                if not (link.is_partial or (link := await self._ids.settle(link, self._accounts)).lost_files):
                     living.append(link)
                     with suppress(Full):  # deleting the marker must go on
-                        await self._ids.confirm_folder(link, self._links)
+                        await self._ids.confirm_folder(link, self._accounts)
         marker = await self._ids.head_at(bucket.name, key)
         if marker is None or marker.is_marker:
             return Mending(QUIET_S, partial(self._store_again, living[0])) if living else None

@@ -12,7 +12,9 @@ AUDIT-4  Each creation and deletion of a bucket, and each change of a setting, h
 
 from __future__ import annotations
 
+import asyncio
 import logging
+import math
 from collections import OrderedDict
 from typing import Final
 
@@ -48,6 +50,8 @@ class Audit:
         self._number = 0
         self._failures: OrderedDict[str, tuple[int, float]] = OrderedDict()
         """By network: how many failures were written, and when the count ends."""
+        self._shared_folders: dict[str, int] | None = None
+        self._scanning = asyncio.Lock()
 
     async def note(
         self, kind: str, who: str, about: str = "", *, user: bytes = b"", network: str = "", result: str = OK,
@@ -99,6 +103,18 @@ class Audit:
             if begin is None or len(hits) >= limit:
                 break
         return Page(hits, begin)
+
+    async def first_shared_us(self, bucket: str, folder: bytes) -> float:
+        """When a folder was first shared; infinite if never. It is asked only about the time before an upgrade, so a peer
+        reads the log once."""
+        async with self._scanning:
+            if self._shared_folders is None:
+                first_us: dict[str, int] = {}
+                async for row in self._table.each():
+                    if row.kind.startswith("share.") and row.result == OK and row.about.endswith("/"):
+                        first_us.setdefault(row.about, row.time_us)
+                self._shared_folders = first_us
+        return self._shared_folders.get(f"{bucket}/{folder.decode(errors='replace')}", math.inf)
 
 
 def _redacted(reader: Caller, row: Audited) -> Audited:

@@ -157,14 +157,15 @@ def test_a_link_of_0_36_opens_only_a_file_that_is_surely_its_own(
         assert box.opens(link) == box.opens(folder, "e/a") == b"saved"
 
 
+@pytest.mark.parametrize("folder_is", ["still shared", "unshared", "shared anew"])
 @pytest.mark.parametrize("is_end_recorded", [False, True])
-def test_a_link_of_0_36_stays_ended_although_its_folder_has_lost_its_marker(box, is_end_recorded):
+def test_a_link_of_0_36_stays_ended_although_its_folder_has_lost_its_marker(box, is_end_recorded, folder_is):
     def store(content: bytes) -> None:
         box.put("d/a", content)
         box.run(box.objects.set_share_id("box", b"d/a", None, folder_id))
 
     box.put("d/a")
-    box.share("d/")
+    folder = box.share("d/")
     folder_id = box.run(box.objects.find("box", b"d/")).head.share_id
     store(b"own")
     link = box.share("d/a")
@@ -174,10 +175,30 @@ def test_a_link_of_0_36_stays_ended_although_its_folder_has_lost_its_marker(box,
     box.delete("d/a")
     assert not is_end_recorded or box.opens(link) == ENDED
     store(b"secret")
+    if folder_is != "still shared":
+        box.run(box.accounts.links.revoke(box.ann.id, folder.rpartition("/")[2]))
     box.delete("d/")
+    if folder_is == "shared anew":
+        box.share("d/")
     assert box.opens(link) == ENDED
     box.wait(62)
     assert box.opens(link) == ENDED
+
+
+@pytest.mark.parametrize("shared", ["", "d/", "other/"])
+def test_a_link_of_0_36_to_an_overwritten_file_lives_if_no_folder_can_have_given_its_id(
+    box, shared, monkeypatch
+):
+    monkeypatch.setattr(Head, "overwriting", lambda new, old: new)
+    for key in ("d/a", "other/a"):
+        box.put(key)
+    link = box.share("d/a")
+    (row,) = box.run(box.accounts.links.of(box.ann.id))
+    box.run(box.accounts.links.relocate(row, updated(row, {CONFIRMED: 0})))
+    if shared:
+        box.share(shared)
+    box.put("d/a", b"new")
+    assert box.opens(link) == b"new"
 
 
 @pytest.mark.parametrize("is_used", [False, True])
