@@ -18,9 +18,9 @@ const MADE = {
 };
 
 /** The steps of a failure: first those that happened, in their order, then those to come. Skipped steps are left out: a
- * peer that is back after two seconds is never declared dead.
+ * peer that is back after two seconds is never declared dead. Nothing is to come for a peer that the ring has `removed`.
  * @param {Broken} broken @param {Entry[]} journal @returns {Step[]} */
-export function steps(broken, journal) {
+export function steps(broken, journal, removed = false) {
   const { verb, peer, at, back, whole, moved } = broken;
   const disk = verb === "fill" || verb === "corrupt";
   const is_about = (/** @type {Entry} */ one) => disk ? one.node.name === peer : one.about?.[0] === peer;
@@ -49,7 +49,7 @@ export function steps(broken, journal) {
     ...happened
       .map(([name, time]) => ({ name, after_s: Math.max(0, Number(time) - at) / 1000 }))
       .sort((a, b) => a.after_s - b.after_s),
-    ...all.slice(last + 1).map(([name]) => ({ name, after_s: null })),
+    ...(removed ? [] : all.slice(last + 1)).map(([name]) => ({ name, after_s: null })),
   ];
 }
 

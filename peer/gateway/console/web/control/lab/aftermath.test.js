@@ -38,6 +38,10 @@ Deno.test("steps that did not happen are left out, and the page's failover is sh
   );
 });
 
+Deno.test("no step is to come for a peer that was removed", () => {
+  same(steps(frozen, [entry(9, "peer_dead")], true), "0 peer-2 frozen; 9 dead, say the others");
+});
+
 Deno.test("the steps of a corruption count only damage found on that peer", () => {
   const journal = [entry(1, "chunks_damaged", "", "peer-3"), entry(2, "chunks_damaged", "", "peer-2")];
   same(

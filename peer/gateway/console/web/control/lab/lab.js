@@ -203,11 +203,16 @@ function row(name) {
   );
 }
 
+/** Whether the broken peer has left the ring. */
+const removed = derived(() =>
+  states.value.cluster?.nodes.every((/** @type {{name: string}} */ one) => one.name !== broken.value?.peer)
+);
+
 /** The steps with their seconds. For the next one, the clock is running. */
 function clock() {
   const known = broken.value;
   if (!known) return h("p", { class: "soft" }, "Here you see how long the others take to notice, and to heal.");
-  const all = steps(known, /** @type {import("./aftermath.js").Entry[]} */ (journal.value));
+  const all = steps(known, /** @type {import("./aftermath.js").Entry[]} */ (journal.value), removed.value);
   const next = all.find((one) => one.after_s === null);
   const step = (/** @type {import("./aftermath.js").Step} */ one, /** @type {number} */ at) => {
     const time = one === next ? running(known.at) : h("time", {}, one.after_s === null ? "" : seconds(one.after_s));
@@ -218,7 +223,7 @@ function clock() {
       one.name,
     );
   };
-  return h("ol", {}, ...all.map(step));
+  return h("ol", {}, ...all.map(step), removed.value ? h("li", {}, h("time", {}), "removed from the ring") : "");
 }
 
 const seconds = (/** @type {number} */ s) => `${s.toFixed(1)} s`;
