@@ -22,7 +22,7 @@ SEAT-5  An epoch that changes or drops seats is `unsettled`, and so are those af
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -317,6 +317,32 @@ def aborted(joint: Epoch) -> Epoch:
         joint, number=joint.number + 1, kind="final", previous=None, previous_members=(), members=joint.previous_members,
         table=old, replicas=old.replicas,
     )  # fmt: skip
+
+
+def reverses(change: Callable[[Epoch], Epoch], base: Epoch) -> bool:
+    """Whether `base` is joint, and `change` asks for exactly the members and replicas that an abort would restore."""
+    if base.previous is None:
+        return False
+    after = completed(base)
+    try:
+        wanted = change(after)
+    except ChangeRefused:
+        return False
+    before = (base.previous_members, base.previous.replicas)
+    return wanted is not after and (wanted.members, wanted.replicas) == before
+
+
+def redone_without_drain(base: Epoch, ids: Collection[str]) -> Epoch | None:
+    """The epoch after `aborted(base)` that repeats the change under way, but with these members active.
+
+    None unless that change drains one of them. Also None if members join in it, because an abort would stop those.
+    """
+    staying_active = {peer.id for peer in base.members if peer.state == ACTIVE}
+    were_active = {peer.id for peer in base.previous_members if peer.state == ACTIVE}
+    if base.joining or (were_active - staying_active).isdisjoint(ids):
+        return None
+    members = [replace(peer, state=ACTIVE) if peer.id in ids else peer for peer in base.members]
+    return _next(aborted(base), members, base.replicas)
 
 
 def same_owners(first: Table, second: Table) -> bool:

@@ -40,7 +40,7 @@ async def remove_dead(decide: Decide, base: Epoch, member_id: str, *more: str, c
         return await decide(lambda ring: removed(ring, *dead) if ring == base else ring)
     if not waits_for(base, *dead):
         return await decide(lambda ring: removed(ring, *dead))  # refused, as the ring is being changed
-    return await _redo(decide, base, partial(redone, joint=base, gone=dead, copy_bytes=copy_bytes))
+    return await redo(decide, base, partial(redone, joint=base, gone=dead, copy_bytes=copy_bytes))
 
 
 async def admit_all(decide: Decide, base: Epoch, arrivals: Sequence[Arrival], copy_bytes: int = 0) -> Epoch:
@@ -51,11 +51,11 @@ async def admit_all(decide: Decide, base: Epoch, arrivals: Sequence[Arrival], co
     made anew with the arrivals. The abort stays even if an error follows.
     """
     if any(one.instead and waits_for(base, one.instead) for one in arrivals):
-        await _redo(decide, base, partial(redone, joint=base, arrivals=arrivals, copy_bytes=copy_bytes))
+        await redo(decide, base, partial(redone, joint=base, arrivals=arrivals, copy_bytes=copy_bytes))
     return await decide(lambda ring: admitted(ring, arrivals, copy_bytes))
 
 
-async def _redo(decide: Decide, joint: Epoch, anew: Change) -> Epoch:
+async def redo(decide: Decide, joint: Epoch, anew: Change) -> Epoch:
     """Abort `joint` and decide `anew`, each only if no other epoch came first."""
     back = aborted(joint)
     decided = await decide(lambda ring: back if ring == joint else ring)

@@ -84,7 +84,10 @@ async def drain_node(call: Call, node: NodeOrMachine, *, plan: Plan = False) -> 
 
 @ring_route("POST /v1/cluster/nodes/{node}/undrain", 413)
 async def undrain_node(call: Call, node: NodeOrMachine, *, plan: Plan = False) -> RingChange:
-    """Give a draining or leaving peer or machine its share again."""
+    """Give a draining or leaving peer or machine its share again.
+
+    If its data is still moving away, that change is aborted. What else the change does begins again.
+    """
     return await _change_node(call, "undrain", call.context.ring.undrain, node, plan)
 
 

@@ -20,14 +20,16 @@ from peer.health.status.cluster import ClusterView
 from peer.health.status.placement.ringview import epoch_of
 from peer.health.status.tolerance.recoding import percent
 from peer.replication.agreement.proposals import RingRefused
-from peer.replication.agreement.removal import remove_dead, without_dead
+from peer.replication.agreement.removal import redo, remove_dead, without_dead
 from peer.replication.healing import former
 from peer.replication.replica import Replica
 from ring.changes import (
     ChangeRefused,
     aborted,
     drained,
+    redone_without_drain,
     retired,
+    reverses,
     revised,
     same_owners,
     undrained,
@@ -75,15 +77,28 @@ class RingAdmin:
     async def undrain(self, name: str, *, plan: bool) -> RingChange:
         """Give draining or leaving peers their share of the data again.
 
+        If the change under way drains them, it is aborted. Whatever else it does, such as to drain the other disks of
+        their machine, then begins again.
+
         If only some peers of a machine are alive, the dead ones are left out, because the change would wait for
-        them.
+        them. An abort waits for nobody, so it includes them.
         """
         nodes = await self._find_all(name)
-        nodes = tuple(node for node in nodes if self._view.is_living(node.id)) or nodes
+        if not reverses(lambda base: undrained(base, *(node.id for node in nodes)), self._replica.epoch):
+            nodes = tuple(node for node in nodes if self._view.is_living(node.id)) or nodes
         ids = [node.id for node in nodes]
-        return await self._run(
-            f"undrain {self._describe_target(name, nodes)}", lambda base: undrained(base, *ids), plan
-        )
+        at_once = _or_abort(lambda base: undrained(base, *ids))
+
+        def change(base: Epoch) -> Epoch:
+            return _rest_of_change(base, ids) or at_once(base)
+
+        async def make(_planned_from: Epoch) -> Epoch:
+            base = self._replica.epoch
+            if rest := _rest_of_change(base, ids):
+                await self._restart(base, rest)
+            return await self._replica.change_ring(at_once)
+
+        return await self._run(f"undrain {self._describe_target(name, nodes)}", change, plan, make=make)
 
     async def remove(self, name: str, *, plan: bool) -> RingChange:
         """Remove a peer, or all peers of a machine, from the ring in one change.
@@ -154,13 +169,13 @@ class RingAdmin:
         self, name: str, capacity: int | None, zone: str | None, *, plan: bool
     ) -> RingChange:
         node = self._view.find(name)
-        return await self._run(
-            f"set {node.name}", lambda base: revised(base, node.id, capacity=capacity, zone=zone), plan
-        )
+        change = _or_abort(lambda base: revised(base, node.id, capacity=capacity, zone=zone))
+        return await self._run(f"set {node.name}", change, plan)
 
     async def set_replicas(self, replicas: int, *, plan: bool) -> RingChange:
         """An increase beyond the number of living active peers is refused, because it would wait for a dead peer."""
-        return await self._run(f"{replicas} replicas", lambda base: self._with_replicas(base, replicas), plan)
+        change = _or_abort(lambda base: self._with_replicas(base, replicas))
+        return await self._run(f"{replicas} replicas", change, plan)
 
     async def set_code(self, code: str, *, plan: bool) -> RingChange:
         """Set the erasure code. `code` is what the operator typed, such as "4+2", "auto" or "off".
@@ -301,6 +316,16 @@ class RingAdmin:
                 code="ChangeUnderWay" if new_epoch.kind == "joint" else "NoChangeUnderWay",
             )
         return new_epoch
+
+    async def _restart(self, joint: Epoch, rest: Epoch) -> None:
+        """Abort `joint`, and decide `rest` in its place. Does nothing if `joint` completes first."""
+        decided = await redo(self._replica.change_ring, joint, lambda _: rest)
+        if decided.members not in (rest.members, joint.members):
+            raise RingRefused(
+                "the ring was changed meanwhile, and the rest of the change that was under way may be cancelled, too;"
+                " see `atoll status`",
+                code="ChangeUnderWay",
+            )
 
     async def _living_members(self, ids: Sequence[str]) -> list[str]:
         """Which of these peers are alive. A peer that gossip does not know counts as dead.
@@ -443,6 +468,17 @@ def _plan(title: str, present: Epoch, wanted: Epoch, data: Stored) -> RingChange
     if wanted.code is not None:
         change["fragments"] = sum(gain["fragments"] for gain in gains)
     return change
+
+
+def _or_abort(change: Change) -> Change:
+    """Like `change`, but aborts a change under way of which it is the exact reverse."""
+    return lambda base: aborted(base) if reverses(change, base) else change(base)
+
+
+def _rest_of_change(base: Epoch, ids: Sequence[str]) -> Epoch | None:
+    """As `redone_without_drain`, but also None if nothing is left to repeat."""
+    rest = redone_without_drain(base, ids)
+    return None if rest is None or rest.members == base.previous_members else rest
 
 
 def _refuse_undoing(base: Epoch, wanted: Epoch) -> None:

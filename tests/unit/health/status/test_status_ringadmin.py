@@ -17,7 +17,7 @@ from peer.health.status.cluster import ClusterView
 from peer.health.status.placement.ringadmin import SUSPECT_S, RingAdmin
 from peer.replication.agreement.proposals import RingRefused
 from peer.replication.healing import former
-from ring.changes import aborted, completed, joined, revised
+from ring.changes import aborted, completed, joined, retired, revised
 from ring.epoch import Epoch
 from ring.members import ACTIVE, DRAINING, LEAVING, Member
 from tests.support.replication import world as replication_world
@@ -484,3 +484,64 @@ def test_an_eviction_undoes_only_the_record_of_an_earlier_removal() -> None:
             assert await former.was_removed(a.replica, c.id) == stays_out
 
     simulate(scenario)
+
+
+@pytest.mark.parametrize("what", ["drain", "remove", "capacity", "replicas"])
+def test_the_reverse_of_the_change_under_way_aborts_it(what: str) -> None:
+    """Goal: the ring is at once as before, and the plan says that nothing moves. Requests about anything else leave the
+    change alone, also those that have nothing to do."""
+
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+        await a.put(b"value")
+        admin, _ = admin_of(a)
+        before = a.replica.epoch
+        weight = before.members[0].weight
+        capacity = partial(admin.change_member, "p4", zone=None)
+        undrain = partial(admin.undrain, "p4")
+        forth, back = {
+            "drain": (partial(admin.drain, "p4"), undrain),
+            "remove": (partial(admin.remove, "p4"), undrain),
+            "capacity": (partial(capacity, weight // 10), partial(capacity, weight)),
+            "replicas": (partial(admin.set_replicas, 4), partial(admin.set_replicas, 3)),
+        }[what]
+        await forth(plan=False)
+        joint = a.replica.epoch
+        await admin.undrain("p3", plan=False)
+        error = await error_of(admin.change_member("p3", weight * 2, None, plan=False))
+        assert isinstance(error, RingRefused) and error.code == "ChangeUnderWay"
+        assert (await back(plan=True))["copies"] == 0 and a.replica.epoch is joint
+        await back(plan=False)
+        assert a.replica.epoch == replace(before, number=joint.number + 1)
+
+    simulate(scenario, 4)
+
+
+def test_undrain_does_not_abort_the_drain_of_another_peer() -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer, e: Peer) -> None:
+        admin, _ = admin_of(a)
+        await a.put(b"value")
+        await admin.drain("p4", plan=False)
+        await a.replica.change_ring(lambda base: completed(base) if base.kind == "joint" else base)
+        await admin.drain("p5", plan=False)
+        error = await error_of(admin.undrain("p4", plan=False))
+        assert isinstance(error, RingRefused) and error.code == "ChangeUnderWay"
+        assert (state_of(a, d), state_of(a, e)) == (DRAINING, DRAINING)
+
+    simulate(scenario, 5)
+
+
+@pytest.mark.parametrize("other_lives", [True, False])
+def test_undrain_of_one_peer_keeps_the_rest_of_the_change(other_lives: bool) -> None:
+    """Goal: two peers are removed in one change, and one is taken back. The other still leaves."""
+
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer, e: Peer) -> None:
+        admin, _ = admin_of(a)
+        await a.put(b"value")
+        living, dead = ([d.id, e.id], []) if other_lives else ([d.id], [e.id])
+        await a.replica.change_ring(lambda base: retired(base, living, dead))
+        await admin.undrain("p4", plan=False)
+        assert (state_of(a, d), state_of(a, e)) == (ACTIVE, LEAVING if other_lives else None)
+        healed = Healed(world, 0)
+        await until(lambda: healed.members(a, b, c, d) == [{a.id, b.id, c.id, d.id}] * 4)
+
+    simulate(scenario, 5)
