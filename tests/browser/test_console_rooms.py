@@ -54,7 +54,8 @@ def test_an_operator_can_change_the_ring_and_a_viewer_can_only_look(
         until(page, zone, ".cards")
 
         # The answer is faked, because other tests share the cluster.
-        page.route("**/v1/cluster/ring/replicas*", lambda route: route.fulfill(json={"copies": 0}))
+        answer = {"copies": 0, "epoch": cluster.json_of("/v1/cluster")["epoch"]}
+        page.route("**/v1/cluster/ring/replicas*", lambda route: route.fulfill(json=answer))
         page.keyboard.press("3")
         page.get_by_role("button", name="Number of copies").click()
         page.get_by_role("spinbutton", name="Copies").fill("2")

@@ -38,7 +38,7 @@ export function toast(text, { undo, error = false, full = false } = {}) {
       icon(error ? "warn" : "check"),
       h("p", {}, text),
       full && toStorage(),
-      undo ? h("button", { onclick: () => takeBack(undo).catch(fail) }, "Undo") : "",
+      undo ? h("button", { hidden: undo.over, onclick: () => takeBack(undo).catch(fail) }, "Undo") : "",
       h("button", { class: "bare only-icon", "aria-label": "Close", onclick: close }, icon("close")),
     ),
   );

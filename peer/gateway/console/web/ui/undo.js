@@ -6,7 +6,8 @@ import { user } from "../link/api.js";
 import { writes } from "../link/writes.js";
 
 /** Resolves to what it has undone, such as "moving “a.txt”"; to nothing if it has told the user itself.
- * @typedef {() => Promise<string | void>} Undo */
+ * `over` reads signals, and hides the button once the undo cannot work any more.
+ * @typedef {(() => Promise<string | void>) & {over?: () => boolean}} Undo */
 
 const MAX_UNDOS = 20;
 

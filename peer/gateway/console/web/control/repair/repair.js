@@ -75,6 +75,9 @@ const title = (worker) => WORK[worker]?.title ?? worker;
 /** @param {string} worker @param {string} [node] The name of a peer; without it, all of them. */
 async function pause(worker, node) {
   const where = node ? ` --node ${quoted(node)}` : "";
+  // Resuming would also end the earlier pause. Only a whole kind offers Pause while some of it is paused.
+  const partly_paused = !node &&
+    kinds().find((one) => one.worker === worker)?.ones.some((one) => one.state === "paused");
   const done = await dialog(
     worker === "all" ? "Pause all repair?" : `Pause “${title(worker)}”?`,
     [
@@ -90,7 +93,8 @@ async function pause(worker, node) {
     () => order(worker, "pause", node),
     { does: "Pause" },
   );
-  if (done) toast("Paused", { undo: () => order(worker, "resume", node).then(() => "pausing the repair") });
+  const undo = () => order(worker, "resume", node).then(() => "pausing the repair");
+  if (done) toast("Paused", { undo: partly_paused ? undefined : undo });
 }
 
 /** @param {string} worker @param {string} [node] */
@@ -118,11 +122,9 @@ async function limit({ worker, ones }) {
     () => order(worker, "throttle", undefined, number()),
     { does: "Apply", ready: () => number() >= 0 },
   );
-  if (done) {
-    toast("The limit is set", {
-      undo: () => order(worker, "throttle", undefined, before).then(() => `the limit of “${title(worker)}”`),
-    });
-  }
+  const undo = () => order(worker, "throttle", undefined, before).then(() => `the limit of “${title(worker)}”`);
+  const alike = ones.every((one) => (one.per_second ?? 0) === before); // one order cannot restore different limits
+  if (done) toast("The limit is set", { undo: alike ? undo : undefined });
 }
 
 // --- the page

@@ -13,14 +13,17 @@ import { PLAIN } from "../../ui/fields.js";
 import { toast } from "../../ui/toast.js";
 import { choice } from "../../you/choice.js";
 import { codes } from "./coding.js";
+import { allActive, canUndo } from "./undoing.js";
 import { isDown } from "../health/judged.js";
 import { withCommands } from "../health/standing.js";
 
 /** @typedef {Record<string, any>} Told */
+/** @typedef {import("./undoing.js").Epoch} Epoch */
 /** @typedef {import("../../core/dom.js").Child} Child */
 /** A change of the ring. `json`: the request, null while the input is incomplete. `command`: does the same in a shell.
- * `typed`: what the user must type first, if anything. `back`: undoes the change. `final`: the request that follows from the plan.
- * @typedef {{title: string, says: string, path: string, json: () => Told | null, command: () => string, does: string, content?: Child[], typed?: () => string, danger?: boolean, done: string, back?: () => Promise<unknown>, final?: (plan: Told) => Told}} Change */
+ * `typed`: what the user must type first, if anything. `back`: undoes the change. `leaves`: only until its data has moved.
+ * `final`: the request that follows from the plan.
+ * @typedef {{title: string, says: string, path: string, json: () => Told | null, command: () => string, does: string, content?: Child[], typed?: () => string, danger?: boolean, done: string, back?: () => Promise<unknown>, leaves?: boolean, final?: (plan: Told) => Told}} Change */
 
 const NAMED_MOST = 6;
 const TYPING_MS = 300;
@@ -38,6 +41,10 @@ const nothing = () => ({});
 /** Selects the text of a field when it gets the focus, so that typing replaces it. @param {Event} event */
 const choose = (event) => /** @type {HTMLInputElement} */ (event.target).select();
 
+/** The undo of a drain or removal, if there is an exact one. @param {Told} peer */
+const takingBack = (peer) =>
+  allActive(peer) ? () => ask(`${path(peer)}/undrain`, { method: "POST", json: {} }) : undefined;
+
 /** Moves all data off a peer, which stays a member. @param {Told} peer */
 export function drain(peer) {
   return change({
@@ -50,7 +57,7 @@ export function drain(peer) {
     command: () => `atoll node drain ${quoted(peer.typed ?? peer.name)}`,
     does: "Drain",
     done: `${peer.name} is being drained`,
-    back: () => ask(`${path(peer)}/undrain`, { method: "POST", json: {} }),
+    back: takingBack(peer),
   });
 }
 
@@ -82,7 +89,8 @@ export function remove(peer) {
     danger: true,
     typed: () => peer.name,
     done: down ? `${peer.name} is removed` : `${peer.name} leaves once its data has moved`,
-    back: down ? undefined : () => ask(`${path(peer)}/undrain`, { method: "POST", json: {} }),
+    back: (peer.peers ?? [peer]).some(isDown) ? undefined : takingBack(peer), // the dead leave at once
+    leaves: true,
   });
 }
 
@@ -225,11 +233,25 @@ async function change(one) {
     });
     if (!done) return;
     const moves = moving(done) ? `; about ${size(done.bytes)} move` : "";
-    const { back } = one;
-    toast(one.done + moves, back ? { undo: () => back().then(() => `“${one.title.replace("?", "")}”`) } : {});
+    announce(one.done + moves, one, done.epoch);
   } finally {
     end();
   }
+}
+
+/** Says that a change was made, and offers to undo it while that works.
+ * @param {string} text @param {Change} one @param {Epoch} made */
+function announce(text, { back, leaves = false, title }, made) {
+  const works = (/** @type {Epoch} */ now) => canUndo(made, now, leaves);
+  if (!back || !works(made)) return toast(text);
+  const undo = async () => {
+    // Events lag, and Ctrl+Z also works when the button has gone.
+    if (!works((await ask("/v1/cluster")).epoch)) throw new Error("The ring has changed since. Nothing was undone.");
+    await back();
+    return `“${title.replace("?", "")}”`;
+  };
+  undo.over = () => !works(states.value.cluster?.epoch ?? made);
+  toast(text, { undo });
 }
 
 /** Keeps in `plan` what the change would move with the present input.

@@ -1,0 +1,69 @@
+"""Undo and Take back in the control room, in a real browser: they work for as long as they are offered."""
+
+from __future__ import annotations
+
+import json
+from datetime import UTC, datetime
+from pathlib import Path
+
+from playwright.sync_api import Page
+
+from tests.support.cluster.ring_changes import filled, node_of, paused, ring_state
+from tests.support.console.browser import browsers, page_of, until
+from tests.support.console.steps import PASSWORD, enter
+
+
+def confirm(page: Page, action: str, said: str) -> None:
+    """Make a change to peer-4, and keep its message open."""
+    page.get_by_role("button", name=f"{action}…").click()
+    if action == "Remove":
+        page.get_by_label("Type peer-4").fill("peer-4")
+    page.get_by_role("button", name=action, exact=True).click()
+    until(page, said, ".toasts")
+    page.locator(".toast").hover()
+
+
+def test_a_removal_is_undone_while_its_data_moves_and_not_offered_afterwards(tmp_path: Path) -> None:
+    """Goal: Undo and Take back abort the change. Undo is withdrawn once somebody else has changed the ring, and once the
+    peer has left. Break something then no longer waits for that peer to be brought back."""
+    with filled(tmp_path, 4, objects=10, first=4) as world, browsers() as browser:
+        operator = json.dumps({"name": "olga", "password": PASSWORD, "role": "operator"}).encode()
+        assert world.call("POST", "/v1/users", operator).status == 201
+        with page_of(browser, f"{world.api_url()}/admin") as page:
+            enter(page, "olga")
+            page.keyboard.press("2")
+            page.locator(".peer-table").get_by_role("link", name="peer-4").click()
+            undo = page.get_by_role("button", name="Undo")
+            with paused(world, "transition", "peer-1", "peer-2", "peer-3"):
+                confirm(page, "Remove", "leaves once its data has moved")
+                undo.click()
+                until(page, "Undone", ".toasts")
+                assert ring_state(world, "peer-4") == "active"
+                assert world.json_of("/v1/cluster")["epoch"]["kind"] == "final"
+
+                confirm(page, "Drain", "is being drained")
+                confirm(page, "Take back", "gets its share again")
+                assert ring_state(world, "peer-4") == "active"
+
+                confirm(page, "Drain", "is being drained")
+                assert world.call("POST", "/v1/cluster/nodes/peer-4/undrain").status == 200
+                assert world.call("POST", "/v1/cluster/nodes/peer-3/drain").status == 200
+                undo.wait_for(state="hidden")
+                until(page, "is being drained", ".toasts")
+                assert world.call("POST", "/v1/cluster/nodes/peer-3/undrain").status == 200
+
+                confirm(page, "Remove", "leaves once its data has moved")
+                assert undo.is_visible()
+            until(page, "It has left the ring.")
+            assert not undo.is_visible() and not node_of(world, "peer-4")
+            page.keyboard.press("Control+z")
+            until(page, "The ring has changed since. Nothing was undone.", ".toasts")
+
+            # Only `atoll dev` knows of broken peers, so its answer is faked.
+            now = datetime.now(UTC).isoformat()
+            killed = {"name": "peer-4", "state": "dead", "since": now}
+            dev = {"dev": True, "ticket": "", "time": now, "peers": [killed]}
+            page.route("**/v1/dev", lambda route: route.fulfill(json=dev))
+            page.reload()
+            page.get_by_role("link", name="Break something").first.click()
+            assert "brought back" not in until(page, "removed from the ring", ".aftermath")
