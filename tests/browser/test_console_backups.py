@@ -14,7 +14,8 @@ from playwright.sync_api import Browser, Page, expect
 from pyrage import x25519
 
 from atoll.client import Client
-from tests.support.backup.drills import backed_up, site, succeed
+from tests.support.backup.drills import IMPATIENT, backed_up, site, succeed
+from tests.support.cluster.patched import patched
 from tests.support.cluster.steps import command
 from tests.support.cluster.tools import MIB, content
 from tests.support.cluster.world import ClusterWorld
@@ -317,7 +318,7 @@ def test_a_check_waits_for_its_target_and_damage_a_rotation_and_a_delay_are_show
         press(page, "Check")
 
     with (
-        site(tmp_path / "site") as world,
+        site(tmp_path / "site", environment=patched(tmp_path, IMPATIENT)) as world,
         world.client() as client,
         signed_in(browser, world, "operator") as page,
     ):
@@ -348,15 +349,9 @@ def test_a_check_waits_for_its_target_and_damage_a_rotation_and_a_delay_are_show
         expect(card).to_contain_text("1 lost or damaged, 1 copied again")
         assert not (wrong := violations(page)), wrong
 
-        # A real delay takes too long. The peers' judgement of it has unit tests.
-        answer = world.json_of("/v1/backups")
-        late = {
-            "state": "late",
-            "look": "act",
-            "told": "It does not keep up with the changes.",
-            "waiting": 12,
-        }
-        answer["backups"] = [one | late for one in answer["backups"]]
-        page.route("**/v1/backups", lambda route: route.fulfill(json=answer))
-        expect(state).to_have_text("late")
-        expect(card).to_contain_text(re.compile("does not keep up.*12 items to go"))
+        succeed(world, "backup", "add", "spare", "--limit", "1kB")
+        client.put("photos", "film", content(1, 4 * MIB))
+        slowed = page.get_by_role("region", name="Backup spare")
+        expect(slowed).to_contain_text(re.compile("late.*does not keep up.*--limit none.*1 item to go"))
+        succeed(world, "backup", "add", "spare", "--limit", "none")
+        expect(slowed.locator("h2 .state")).to_have_text("partial")

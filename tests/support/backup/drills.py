@@ -33,6 +33,8 @@ from tools.cli.backup.restore import open_source
 
 MIB = 1 << 20
 PASSWORD = "correct horse"
+IMPATIENT = "from peer.health.status import backups; backups.FAILURE_GRACE_S, backups.LATE_S = 2, 5"
+"""For `patched` peers. On a busy machine any of their backups can be late for a moment, so wait for each state."""
 ODD_KEYS = (
     "a//b", "..", "../up", "a/", "a", "/lead", "100%", "%2F", "a@", "a@/b", "tab\tline\n", "\x01", "caf\u00e9", "cafe\u0301",
     "A", " space ", ".atoll/backup.json", "x" * 1024, "x" * 1023 + "y", "ü" * 512, "back\\slash?#+",
