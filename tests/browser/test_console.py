@@ -14,7 +14,7 @@ from playwright.sync_api import Browser, Page
 
 from tests.support.cluster.tools import MIB
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import PATIENCE_S, page_of, until, violations
+from tests.support.console.browser import PATIENCE_S, page_of, set_pdf_viewer, until, violations
 from tests.support.console.steps import PASSWORD, choose, register, submit_sign_in, upload
 
 
@@ -243,6 +243,7 @@ def test_files_are_zipped_previewed_and_shared_without_running_their_scripts(
         with zipfile.ZipFile(saved.value.path()) as whole:
             assert {name: whole.read(name).decode() for name in whole.namelist()} == files
         page.keyboard.press("Escape")
+        set_pdf_viewer(page, enabled=True)
         choose(page, "drawn.svg")
         page.locator("virtual-list").press("Enter")
         page.locator(".stage img").wait_for()

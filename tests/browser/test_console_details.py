@@ -17,7 +17,7 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import PATIENCE_S, page_of, until, violations
+from tests.support.console.browser import PATIENCE_S, page_of, set_pdf_viewer, until, violations
 from tests.support.console.media import video
 from tests.support.console.photos import photo
 from tests.support.console.steps import Owner, choose, register, upload
@@ -153,6 +153,53 @@ def test_csv_is_a_table_in_any_usual_form_and_its_cells_stay_text(desk: Desk) ->
     until(page, "Аня", ".viewer")
     page.get_by_label("Separator").select_option("None")
     until(page, "Аня,нет", ".viewer")
+    tables = {
+        "2 rows, 1 column": [["Amount"], ["12,50"], ["7,25"]],
+        "2 rows, 3 columns": [["Name", "", ""], ["Ann", "red", "Oslo"], ["Ben", "blue", "Rome"]],
+    }
+    for extent, table in tables.items():
+        desk.folder += "-next"
+        desk.put("e.csv", "\n".join(map(",".join, table)).encode())
+        desk.open("e.csv", extent)
+        assert desk.cells() == table
+
+
+def test_a_browser_without_a_pdf_viewer_offers_the_download(desk: Desk) -> None:
+    desk.put("paper.pdf", b"%PDF-1.4")
+    set_pdf_viewer(desk.page, enabled=False)
+    desk.open("paper.pdf", "cannot show a PDF")
+    assert not desk.page.locator(".viewer iframe, .preview iframe").count()
+    with desk.page.expect_download() as saved:
+        desk.page.locator(".no-preview").get_by_role("button", name="Download").click()
+    assert saved.value.path().read_bytes() == b"%PDF-1.4"
+
+
+def test_a_file_and_a_folder_do_not_get_the_same_name(desk: Desk) -> None:
+    page, dialog = desk.page, desk.page.locator("dialog")
+    names = ["plan", "sub/plan/a.txt"]
+    for name in names:
+        desk.put(name, b"x")
+
+    def refused(label: str, typed: str, words: str) -> None:
+        dialog.get_by_label(label, exact=True).fill(typed)
+        page.keyboard.press("Enter")
+        until(page, words, "dialog")
+        dialog.get_by_role("button", name="Cancel").click()
+
+    desk.select("plan")
+    page.keyboard.press("F2")
+    refused("Name", "sub", "A folder there is called “sub”")
+    page.locator("virtual-list").press("Control+x")
+    page.locator("virtual-list").press("Escape")
+    page.get_by_role("button", name="New folder").click()
+    refused("Name", "plan", "A file there is called “plan”")
+    page.locator("virtual-list").get_by_text("sub", exact=True).dblclick()
+    expect(page).to_have_url(re.compile("/sub/$"))
+    choose(page, "plan")
+    page.keyboard.press("Control+v")
+    until(page, "A folder there is called “plan”", ".toasts")
+    stored = desk.s3.list_objects_v2(Bucket=BUCKET, Prefix=f"{desk.folder}/")["Contents"]
+    assert [entry["Key"].partition("/")[2] for entry in stored] == names
 
 
 def test_markdown_is_formatted_runs_nothing_and_loads_nothing_from_elsewhere(desk: Desk) -> None:

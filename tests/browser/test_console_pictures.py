@@ -11,7 +11,7 @@ import pytest
 from playwright.sync_api import Browser, Page, Route, expect
 
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import PATIENCE_S, page_of, until, violations
+from tests.support.console.browser import PATIENCE_S, page_of, set_pdf_viewer, until, violations
 from tests.support.console.media import heic, video
 from tests.support.console.photos import CAMERA, photo
 from tests.support.console.steps import Owner, choose
@@ -191,6 +191,7 @@ def test_the_viewer_returns_to_where_it_was_opened(cluster: ClusterWorld, browse
             assert page.url.endswith(place)
         visit(page, owner, "a")
         expect(page).to_have_url(f"{cluster.api_url()}/#/{owner.drive}/a/")
+        set_pdf_viewer(page, enabled=True)
         choose(page, "paper.pdf")
         for key in ("Enter", "Escape", "Enter"):
             page.keyboard.press(key)

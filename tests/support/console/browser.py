@@ -106,6 +106,14 @@ def page_without_peer(browser: Browser) -> Page:
     return page
 
 
+def set_pdf_viewer(page: Page, *, enabled: bool) -> None:
+    """Decide what the loaded page believes. Of Chromium's builds, the headless shell has no viewer."""
+    page.evaluate(
+        "value => void Object.defineProperty(navigator, 'pdfViewerEnabled', {value, configurable: true})",
+        enabled,
+    )
+
+
 def until(page: Page, words: str, selector: str = "body", patience_s: float = PATIENCE_S) -> str:
     """Wait until the element contains these words; return its text."""
     began_s = time.monotonic()

@@ -6,7 +6,7 @@ import { progress } from "../../ui/progress.js";
 import { commonFolder } from "../download/selected.js";
 import { changed } from "../listing/changes.js";
 import { checked } from "../listing/names.js";
-import { copyAll, removeAll, takenAs } from "./carry.js";
+import { copyAll, isFree, removeAll } from "./carry.js";
 import { checkRoom, measure } from "./copy-room.js";
 import { beforeStoring } from "../sharing/following.js";
 import { targetOf } from "../sharing/reach.js";
@@ -22,7 +22,7 @@ async function freshFolder(bucket, prefix, name) {
   const shared = [...await reload(bucket), ...sleeping(bucket)].map(targetOf);
   for (let number = 1;; number += 1) {
     const key = `${prefix}${name}${number > 1 ? ` (${number})` : ""}/`;
-    if (!shared.some((target) => target.startsWith(key)) && !(await takenAs(bucket, key))) return key;
+    if (!shared.some((target) => target.startsWith(key)) && await isFree(bucket, key)) return key;
   }
 }
 

@@ -86,6 +86,14 @@ export async function takenAs(bucket, key) {
   return "";
 }
 
+/** Whether a file has the name of this folder, or a folder that of this file. A bucket can hold both, but a zip file or a
+ * disk cannot. @param {string} bucket @param {string} key */
+export const takenByOtherKind = async (bucket, key) =>
+  Boolean(await takenAs(bucket, key.endsWith("/") ? key.slice(0, -1) : `${key}/`));
+
+/** Whether neither a file nor a folder has this name. @param {string} bucket @param {string} key */
+export const isFree = async (bucket, key) => !(await takenAs(bucket, key)) && !(await takenByOtherKind(bucket, key));
+
 /** The objects that the steps stand for, in pages, each with its new key. Single files lack `modified` and `from`.
  * @param {string} bucket @param {Step[]} steps @param {AbortSignal} ended
  * @returns {AsyncGenerator<Source[]>} */

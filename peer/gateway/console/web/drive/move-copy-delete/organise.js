@@ -9,7 +9,18 @@ import { object, Problem, request } from "../../link/api.js";
 import { dialog, field } from "../../ui/dialog.js";
 import { progress } from "../../ui/progress.js";
 import { toast } from "../../ui/toast.js";
-import { absent, checkOriginals, copyAll, each, removeAll, restoreAll, takenAs, vanished } from "./carry.js";
+import {
+  absent,
+  checkOriginals,
+  copyAll,
+  each,
+  isFree,
+  removeAll,
+  restoreAll,
+  takenAs,
+  takenByOtherKind,
+  vanished,
+} from "./carry.js";
 import { changed } from "../listing/changes.js";
 import { folderTree } from "./choose-folder.js";
 import { clash } from "./clash.js";
@@ -61,6 +72,14 @@ function destinations(from, way) {
  * @param {Entry} entry @param {string} prefix @param {string} name @returns {Entry} */
 const renamed = (entry, prefix, name) => ({ ...entry, name, key: prefix + name + (entry.folder ? "/" : "") });
 
+/** Throws if a file and a folder would have the same name. @param {string} bucket @param {string} key */
+async function checkKind(bucket, key) {
+  if (!(await takenByOtherKind(bucket, key))) return;
+  const name = key.slice(folderAround(key).length).replace(/\/$/, "");
+  const [other, own] = key.endsWith("/") ? ["file", "folder"] : ["folder", "file"];
+  throw new Error(`A ${other} there is called “${name}” already. Give the ${own} another name.`);
+}
+
 /** Makes an empty folder: an object whose name ends with a slash. Other folders exist as long as something is in them.
  * @param {Here} here */
 export async function newFolder(here) {
@@ -71,6 +90,7 @@ export async function newFolder(here) {
     async () => {
       const key = `${here.prefix}${checked(name.value)}/`;
       if (await takenAs(here.bucket, key)) throw new Error("This folder exists already.");
+      await checkKind(here.bucket, key);
       await request(object(here.bucket, key), { method: "PUT", headers: { "if-none-match": "*" } }).catch(
         (error) => {
           if (error instanceof Problem && error.status === 412) throw new Error("This folder exists already.");
@@ -100,8 +120,10 @@ export async function rename(here, entry) {
     })],
     async () => {
       const next = renamed(entry, around, checked(name.value));
-      const there = next.key === entry.key ? "" : await takenAs(here.bucket, next.key);
+      if (next.key === entry.key) return next;
+      const there = await takenAs(here.bucket, next.key);
       if (there && there !== entry.key) throw new Error(`“${next.name}” exists already.`);
+      await checkKind(here.bucket, next.key);
       return next;
     },
     { does: "Rename" },
@@ -191,10 +213,11 @@ export async function bring(here, entries, way) {
       h("p", { class: "soft", role: "status" }, () => `Into ${pathOf(to.value)}`),
       field("New folder in it", name, { autocomplete: "off", placeholder: "None" }),
     ],
-    () => {
+    async () => {
       const prefix = to.value.prefix + (name.value.trim() ? `${checked(name.value)}/` : "");
       const target = { bucket: to.value.bucket, prefix };
       check({ way, bucket: here.bucket, entries }, target);
+      if (name.value.trim() && !(await takenAs(target.bucket, prefix))) await checkKind(target.bucket, prefix);
       return target;
     },
     { does },
@@ -223,7 +246,7 @@ async function free(to, entry) {
   const cut = dot > 0 ? dot : entry.name.length;
   for (let number = 2;; number += 1) {
     const one = renamed(entry, to.prefix, `${entry.name.slice(0, cut)} (${number})${entry.name.slice(cut)}`);
-    if (!(await takenAs(to.bucket, one.key))) return one;
+    if (await isFree(to.bucket, one.key)) return one;
   }
 }
 
@@ -245,6 +268,7 @@ export async function place(carried, to) {
         one.next = renamed(one.from, to.prefix, key.slice(to.prefix.length, one.from.folder ? -1 : undefined));
       }
       if (key === one.next.key) there.add(one);
+      else await checkKind(to.bucket, one.next.key);
       tell(done += 1, steps.length);
     });
   });

@@ -13,6 +13,12 @@ const SAMPLE_ROWS = 200;
 const NOTES_MOST = 20;
 const YEAR = /^(19|20)\d\d$/;
 const NUMBER = /^[-+−(]?[$€£¥]?\s?[-+]?[.,]?\d[\d.,'’\s]*(e[-+]?\d+)?\s?[%$€£)-]?$/i;
+/** Single values that have a comma: `12,50 €`, `$1,204.50`, `Doe, Jane`. */
+const WITH_COMMA = [
+  /^[^\d,]{0,4}\d[\d.'’\s]*,\d+[^\d,]{0,4}$/,
+  /^[^\d,]{0,4}\d{1,3}(,\d{3})+(\.\d+)?[^\d,]{0,4}$/,
+  /^[^\d,"]+, [^\d,"]+$/,
+];
 
 /** The index of the quote that closes the one at `open`; -1 if there is none.
  * @param {string} text @param {number} open */
@@ -22,7 +28,7 @@ function closing(text, open) {
   return at;
 }
 
-/** The rows that are not empty. A quote that does not enclose a whole cell is an ordinary character.
+/** The rows, also empty ones. A quote that does not enclose a whole cell is an ordinary character.
  * @param {string} text @param {string} separator "": each line is one cell. @param {boolean} cut Drops the unfinished last row. */
 function split(text, separator, cut) {
   /** @type {string[][]} */
@@ -37,7 +43,7 @@ function split(text, separator, cut) {
   for (let at = 0; at <= text.length; at += 1) {
     const open = behindSpaces(at);
     const close = text[open] === '"' ? closing(text, open) : null;
-    if (close === -1 && cut && rows.length) break;
+    if (close === -1 && cut && rows.some(isFilled)) break;
     if (close && close > 0 && ends(behindSpaces(close + 1))) {
       row.push(text.slice(open + 1, close).replaceAll('""', '"'));
       at = behindSpaces(close + 1);
@@ -46,7 +52,7 @@ function split(text, separator, cut) {
       row.push(text.slice(open, at).trimEnd());
     }
     if (text[at] === separator) continue;
-    if (row.some(Boolean) && !(cut && at >= text.length && rows.length)) rows.push(row);
+    if (!(cut && at >= text.length && rows.some(isFilled))) rows.push(row);
     row = [];
   }
   return rows;
@@ -55,7 +61,10 @@ function split(text, separator, cut) {
 /** The share of the first rows that a separator cuts into equally many cells, without tearing quoted cells apart.
  * @param {string} text @param {string} separator */
 function fit(text, separator) {
-  const rows = split(text.slice(0, SAMPLE_CHARS), separator, text.length > SAMPLE_CHARS).slice(0, SAMPLE_ROWS);
+  const rows = split(text.slice(0, SAMPLE_CHARS), separator, text.length > SAMPLE_CHARS).filter(isFilled).slice(
+    0,
+    SAMPLE_ROWS,
+  );
   /** @type {Map<number, number>} */
   const widths = new Map();
   for (const row of rows.filter((one) => one.length > 1)) {
@@ -67,11 +76,18 @@ function fit(text, separator) {
   return Math.max(0, ...widths.values()) / (rows.length || 1);
 }
 
+/** Whether a heading without a comma stands above values whose commas are their own. @param {string[]} lines */
+function isOneColumn([first = "", ...rest]) {
+  const whole = (/** @type {string} */ line) => line.length < 100 && WITH_COMMA.some((form) => form.test(line.trim()));
+  return !first.includes(",") && !first.startsWith("# ") && rest.every((line) => !line.includes(",") || whole(line));
+}
+
 /** @param {string} text */
 function separatorOf(text) {
   const fits = Object.keys(SEPARATORS).map((one) => ({ one, fit: fit(text, one) }));
   const best = fits.reduce((a, b) => (b.fit > a.fit ? b : a));
   const lines = text.slice(0, SAMPLE_CHARS).split("\n", SAMPLE_ROWS).filter(Boolean);
+  if (best.one === "," && isOneColumn(text.length > SAMPLE_CHARS ? lines.slice(0, -1) : lines)) return "";
   const common = lines.filter((line) => line.includes(best.one)).length * 4 > lines.length;
   return best.fit && common ? best.one : "";
 }
@@ -83,10 +99,25 @@ export function sheetOf(text, cut, chosen) {
   const body = text.slice(named?.[0].length ?? 0);
   const separator = chosen ?? named?.[1] ?? separatorOf(body);
   const all = split(body, separator, cut);
-  const is_note = (/** @type {string[]} */ row) => row[0]?.startsWith("# ") || !row.slice(1).some(Boolean);
-  const begins = Math.max(0, all.slice(0, NOTES_MOST).findIndex((row) => !is_note(row)));
-  const notes = all.slice(0, begins).map((row) => row.filter(Boolean).join(`${separator} `));
-  const [first = [], ...rest] = all.slice(begins);
+  const begins = tableStart(all);
+  const notes = all.slice(0, begins).filter(isFilled).map((row) => row.filter(Boolean).join(`${separator} `));
+  return { separator, notes, ...tableOf(all.slice(begins).filter(isFilled)) };
+}
+
+/** The index of the first row below the notes. @param {string[][]} rows */
+function tableStart(rows) {
+  const isComment = (/** @type {string[]} */ row) => row[0]?.startsWith("# ");
+  const wide = rows.slice(0, NOTES_MOST).findIndex((row) => !isComment(row) && row.slice(1).some(Boolean));
+  if (wide < 0) return 0;
+  // `Name,,` is a title or a heading with unnamed columns. It is a title if it is set apart, or a clear heading follows.
+  const { head, numeric } = tableOf(rows.slice(wide, wide + SAMPLE_ROWS).filter(isFilled));
+  if (head?.some((cell, at) => cell && numeric[at])) return wide;
+  return rows.slice(0, wide).findLastIndex((row) => isComment(row) || row.length === 1 || !isFilled(row)) + 1;
+}
+
+/** Tells the heading from the data. @param {string[][]} rows */
+function tableOf(rows) {
+  const [first = [], ...rest] = rows;
   const width = rest.reduce((most, row) => Math.max(most, row.length), first.length);
   const sample = rest.slice(0, SAMPLE_ROWS);
   const mostly = (/** @type {number} */ at, /** @type {(cell: string) => boolean} */ test) => {
@@ -98,9 +129,11 @@ export function sheetOf(text, cut, chosen) {
   const has_years = first.every((cell, at) => !numeric[at] || (isYear(cell) && !mostly(at, isYear)));
   const is_data = !has_years && first.every((cell, at) => !numeric[at] || isNumber(cell));
   const headed = rest.length > 0 && !is_data;
-  return { separator, notes, head: headed ? first : null, rows: headed ? rest : all.slice(begins), width, numeric };
+  return { head: headed ? first : null, rows: headed ? rest : rows, width, numeric };
 }
 
+/** @param {string[]} row */
+const isFilled = (row) => row.some(Boolean);
 /** @param {string} cell */
 const isNumber = (cell) => cell.length < 40 && NUMBER.test(cell);
 /** @param {string} cell */

@@ -48,3 +48,19 @@ Deno.test("the row in which a beginning ends is not shown", () => {
   same(cells("a,b", true), [null, ["a", "b"]]);
   same(cells(""), [null]);
 });
+
+Deno.test("the commas in the values of a single column do not separate", () => {
+  for (const values of [["12,50", "7,25"], ["-1.204,50 €", "3"], ["$1,204.50", "1,000,000"], ["Doe, J", "Roe, K"]]) {
+    same(cells(["Title", ...values].join("\n")), [["Title"], ...values.map((value) => [value])]);
+  }
+  same(cells("Title\nx,y\n1,2\n3,4"), [["x", "y"], ["1", "2"], ["3", "4"]]);
+  same(cells("# x and y\n1,2\n3,4"), [null, ["1", "2"], ["3", "4"]]);
+});
+
+Deno.test("a row with one cell is the heading, unless it is set apart or another heading follows", () => {
+  same(cells("Name,,\nAnn,red,Oslo\nBen,blue,Rome").map((row) => row?.[0]), ["Name", "Ann", "Ben"]);
+  same(cells("Name,,\nAnn,,\nBen,1,2\nEva,3,4").map((row) => row?.[0]), ["Name", "Ann", "Ben", "Eva"]);
+  same(cells("Title,\n,\nname,city\nAnn,Oslo")[0], ["name", "city"]);
+  same(cells("Title,\nname,age\nAnn,7")[0], ["name", "age"]);
+  same(cells("\n\nname\nAnn")[0], ["name"]);
+});

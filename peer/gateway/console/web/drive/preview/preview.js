@@ -32,7 +32,10 @@ const TRIES = 10;
 const UNPLAYABLE = "This browser cannot play this video. Download it to watch it.";
 
 /** Whether the browser can show a file at all. @param {Entry} entry */
-const can = (entry) => Boolean(entry.shown && entry.size);
+const can = (entry) => Boolean(entry.shown && entry.size) && !lacksViewer(entry);
+
+/** Many phones have no viewer for PDF, and leave its frame empty without an error. @param {Entry} entry */
+const lacksViewer = (entry) => entry.shown === "page" && navigator.pdfViewerEnabled === false;
 
 /** Whether the viewer does without a picture's preview. @param {Entry} entry */
 function asItIs({ name, type, size }) {
@@ -171,6 +174,7 @@ function stage(bucket, entry, { again, shown, left }) {
     );
   if (entry.needs_key) return told(NEEDS_KEY, false);
   if (!entry.size) return told("The file is empty", false);
+  if (lacksViewer(entry)) return told("This browser cannot show a PDF here. Download it to read it.", false);
   if (!can(entry)) return told("No preview for this kind of file", false);
   const box = h(
     "div",
