@@ -168,7 +168,7 @@ def further_steps(bucket: str, target: str) -> list[Step]:
             {"Policy in the JSON of S3": json.dumps({"Statement": [deny]})},
             "Denies PutObject",
         ),
-        ("Change: Public access", {"in some folders": True, "Folders": "a/\n/b"}, "“a/” and “b/”"),
+        ("Change: Public access", {"in some folders": True, "Folders": "a/\nb"}, "“a/” and “b/”"),
         ("Change: Block public access", {"Ignore public policies": True}, "outside the tenant is refused"),
         ("Change: Block public access", {"Ignore public policies": False}, "takes effect at once"),
         ("Change: Policy", {"Policy in the JSON of S3": ""}, "The policy is removed"),
@@ -256,7 +256,14 @@ def test_a_cors_origin_that_never_matches_is_shown_with_the_form_that_the_comman
 ) -> None:
     page, owner = signed_in
     bucket = new_bucket(owner)
-    odd = ["https://a.example/", "b.example", "http://c.example:80", "localhost:*", "*.d.example/x"]
+    odd = [
+        "https://a.example/",
+        "b.example",
+        "http://c.example:80",
+        "localhost:*",
+        "*.d.example/x",
+        "https://*.Straße.example",
+    ]
     put(owner, f"{bucket}/cors", {"rules": [{"origins": [*odd, "*.e.example", "null"], "methods": ["GET"]}]})
     visit(page, f"~buckets/{bucket}", "never matches")
     shown = re.findall("“([^“]+)” never matches: browsers send it as “([^“]+)”", page.inner_text("body"))
@@ -265,7 +272,7 @@ def test_a_cors_origin_that_never_matches_is_shown_with_the_form_that_the_comman
     sites.fill("f.example")
     until(page, "Write it as “https://f.example”", "dialog .outcome")
     sites.fill("https://f.example:443")
-    save(page, "browsers send it as “https://f.example”")
+    save(page, "Pages of https://f.example may send")
 
 
 def test_compression_is_switched_and_shows_what_it_saves(

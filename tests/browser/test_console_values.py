@@ -17,6 +17,7 @@ from tests.support.cli.runner import Atoll
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import page_of, page_without_peer, until, violations
 from tests.support.console.steps import PASSWORD, enter
+from tools.clikit.prefixes import filter_warnings
 
 pytestmark = pytest.mark.slow
 
@@ -162,6 +163,87 @@ def test_settings_of_a_bucket_mean_what_was_typed_and_reach_the_audit_log(
     until(page, "This is what the peers report")
     page.get_by_role("link", name="audit log").click()
     until(page, f"changed the bucket {bucket} (policy set, with public access)", ".audit")
+
+
+def test_the_page_and_the_command_line_doubt_the_same_prefixes_and_suffixes(browser: Browser) -> None:
+    texts = [
+        "",
+        "a/",
+        "/a",
+        "../a",
+        "a*",
+        "a/ ",
+        " a",
+        "a/,b/",
+        "a, b",
+        "a, b/",
+        "a\\b",
+        "s3://a",
+        ".a",
+        ".a .b",
+    ]
+    page = page_without_peer(browser)
+    doubted = page.evaluate(
+        """async texts => {
+            const { prefixMistake, suffixMistake } = await import('/buckets/prefixes.js');
+            return texts.map(text => [!!prefixMistake(text), !!suffixMistake(text)]);
+        }""",
+        texts,
+    )
+    page.close()
+    assert doubted == [[bool(filter_warnings(text)), bool(filter_warnings("", text))] for text in texts]
+
+
+def test_a_setting_that_would_match_nothing_is_refused_or_saved_as_meant(
+    cluster: ClusterWorld, operator: Page, bucket: str
+) -> None:
+    page = operator
+    visit(page, f"~buckets/{bucket}")
+    page.get_by_role("button", name="Change: Public access").click()
+    page.get_by_label("Everybody, in some folders").check()
+    for typed in ("pub/, other/", "/pub/"):
+        page.get_by_label("Folders", exact=True).fill(typed)
+        refuses(page, f"“{typed}”")
+    page.get_by_role("button", name="Cancel").click()
+
+    page.get_by_role("button", name="Add a rule: Lifecycle").click()
+    page.get_by_label("Days until files are deleted").fill("3")
+    for typed, why in {"/logs/": "like a path", "logs/*": "no wildcard", "logs/ ": "a space"}.items():
+        page.get_by_label("Only names that begin with").fill(typed)
+        refuses(page, why)
+    page.get_by_role("button", name="Cancel").click()
+
+    page.get_by_role("button", name="CORS").click()
+    page.get_by_label("Sites").fill("https://bücher.example")
+    page.get_by_label("Headers that pages may send").fill("Content-Type: text/plain")
+    refuses(page, "not the name of a header")
+    page.get_by_label("Headers that pages may send").fill("Content-Type; Authorization")
+    page.get_by_label("Seconds").fill("9999999999")
+    refuses(page, "seconds, up to 999999999")  # the peer's refusal would name the field of the API
+    page.get_by_label("Seconds").fill("999999999")
+    submit(page)
+    (rule,) = cluster.json_of(f"/v1/buckets/{bucket}/cors")["rules"]
+    assert rule["origins"] == ["https://xn--bcher-kva.example"]
+    assert rule["headers"] == ["Content-Type", "Authorization"]
+
+
+def test_suspending_versioning_asks_if_a_rule_then_deletes_for_good(
+    cluster: ClusterWorld, operator: Page, bucket: str
+) -> None:
+    page, path = operator, f"/v1/buckets/{bucket}"
+    send(cluster, "PUT", f"{path}/versioning", {"versioning": "enabled"})
+    send(
+        cluster,
+        "PUT",
+        f"{path}/lifecycle",
+        {"rules": [{"filter": {"prefix": "logs/"}, "expire": {"days": 3}}]},
+    )
+    visit(page, f"~buckets/{bucket}")
+    page.get_by_role("button", name="Suspend: Versioning").click()
+    refuses(page, "for good. For files in “logs/”: files are deleted 3 days after")
+    page.get_by_label("I understand that this cannot be undone").check()
+    submit(page)
+    assert cluster.json_of(path)["versioning"] == "suspended"
 
 
 def test_a_corrected_address_ends_the_invitation_and_a_disabled_user_gets_no_mail(

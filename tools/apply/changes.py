@@ -51,7 +51,7 @@ from tools.apply.tables import error_context, heading
 from tools.apply.wishes import BUCKETS, GROUPS, KEYS, POLICIES, PROVIDERS, TENANTS, USERS, Entry, Spec
 from tools.cli.data.aws_forms import Json
 from tools.cli.data.bucket_settings import encryption_ends_backup
-from tools.cli.data.lifecycle_words import deletions
+from tools.cli.data.lifecycle_words import deletions, deletions_if_suspended
 from tools.cli.data.public_access import (
     ACLS_STAY,
     block_to_close,
@@ -312,6 +312,11 @@ class Comparison:
                 None if is_new else get_or_none(partial(client.bucket_setting, name, tenant=tenant), setting)
             )
 
+        if actual.versioning == "enabled" and values.get(VERSIONING.name) is False:
+            # Rules that change are described by `_documents`.
+            rules = present(LIFECYCLE.name)
+            if rules and _normalised(values.get(LIFECYCLE.name, rules)) == _normalised(rules):
+                yield from map(Change, deletions_if_suspended(rules))
         yield from self._documents(actual, values, present, put)
 
     def _documents(

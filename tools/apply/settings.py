@@ -32,7 +32,8 @@ from peer.services.bucketsettings.table import (
 from tools.apply.tables import Table, as_flag, as_text, converted, error_context, suggestion, type_name
 from tools.cli.data import bucket_settings
 from tools.cli.data.aws_forms import Json, cors_from_aws, lifecycle_from_aws, with_cors_key
-from tools.cli.data.cors_origins import origin_warnings
+from tools.cli.data.cors_origins import cors_warnings
+from tools.cli.data.lifecycle_words import lifecycle_warnings
 from tools.cli.data.public_access import VERSION, public_statement
 from tools.clikit.common_options import DAY_S
 from tools.clikit.config_file import option_keys
@@ -201,7 +202,9 @@ def _document(setting: Setting[Any], given: Any, bucket: str) -> Json | None:
             value, problem = Lifecycle.parse(given, new=False), str(error)
     _check(setting, value, bucket)
     shown: Json = setting.json.show(value) if setting.json else msgspec.to_builtins(value)
-    if setting is CORS and (warnings := list(origin_warnings(shown))):
+    if setting is CORS and (warnings := list(cors_warnings(shown))):
+        shown = WithWarnings(shown, warnings)
+    if setting is LIFECYCLE and (warnings := list(lifecycle_warnings(shown))):
         shown = WithWarnings(shown, warnings)
     return Ambiguous(shown, problem) if problem else shown
 

@@ -1,12 +1,37 @@
-"""Places that a user opens to others. A bare `site` is refused, because as a prefix it would open `site-backup/`, too."""
+"""Checks of typed prefixes.
+
+Where a place is opened to others, a bare `site` is refused, because as a prefix it would open `site-backup/`, too.
+A prefix that looks like a path, a pattern or a list only gets a warning, because keys can begin so. The web UI has the same
+rule, in `buckets/prefixes.js`.
+"""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 
 from atoll.client.sync import Client
 from atoll.errors import Denied, Invalid, NotFound
 from tools.clikit.session import split_target
+
+_PREFIX_MISTAKE = re.compile(r"^\.*/|^\w+://|[\\*]|^\s|\s$|/[,;\s]|[,;][^/]*$")
+_SUFFIX_MISTAKE = re.compile(r"\*|^\s|\s$|[,;\s]\.")
+
+
+def is_unlikely(prefix: str) -> bool:
+    return _PREFIX_MISTAKE.search(prefix) is not None
+
+
+def filter_warnings(prefix: str, suffix: str = "") -> list[str]:
+    """Warnings for the filter of a lifecycle or notification rule."""
+    warnings = []
+    if is_unlikely(prefix):
+        warnings.append(
+            f"only keys that begin with exactly {prefix!r} match; a prefix usually looks like logs/"
+        )
+    if _SUFFIX_MISTAKE.search(suffix):
+        warnings.append(f"only keys that end with exactly {suffix!r} match; a suffix usually looks like .jpg")
+    return warnings
 
 
 def is_bare(key: str) -> bool:

@@ -97,6 +97,26 @@ def test_a_public_prefix_that_is_typed_as_a_path_gets_a_warning(atoll: Atoll, na
     )
 
 
+def test_a_lifecycle_prefix_or_a_header_that_is_unlikely_to_match_is_saved_with_a_warning(
+    atoll: Atoll, name: str
+) -> None:
+    rules = {"rules": [{"filter": {"prefix": "logs/*"}, "expire": {"days": 3}}]}
+    (atoll.home / "rules.json").write_text(json.dumps(rules))
+    (atoll.home / "store.toml").write_text(f"[buckets.{name}]\nlifecycle = '{json.dumps(rules)}'")
+    (atoll.home / "cors.json").write_text(json.dumps([RULE | {"AllowedHeaders": ["Range; ETag"]}]))
+    assert "exactly 'logs/*'" in str(warnings(atoll, "apply", "store.toml"))
+    assert "exactly 'logs/*'" in str(warnings(atoll, "bucket", "lifecycle", name, "--set", "rules.json"))
+    assert "'Range; ETag' never matches" in str(warnings(atoll, "bucket", "cors", name, "--set", "cors.json"))
+    assert "begin with 'a/, b/'" in str(warnings(atoll, "bucket", "policy", name, "--public", "a/, b/"))
+    assert not warnings(atoll, "bucket", "versioning", name, "--enable")
+    (atoll.home / "store.toml").write_text(f"[buckets.{name}]\npublic = false\nversioning = false")
+    assert "they cannot be restored" in str(warnings(atoll, "apply", "store.toml", "--dry-run"))
+    assert (
+        "3 days old; they cannot be restored"
+        in warnings(atoll, "bucket", "versioning", name, "--suspend")[-1]
+    )
+
+
 @pytest.mark.parametrize("command", ["bucket cors {}", "bucket setting {} cors"])
 def test_cors_rules_may_be_a_bare_list_and_origins_that_never_match_are_named(
     atoll: Atoll, name: str, cluster: ClusterWorld, command: str

@@ -36,6 +36,8 @@ ORIGINS = {
     "localhost:3000": "http://localhost:3000",
     "localhost:*": "http://localhost:*",
     "*.example.org/": "*.example.org",
+    "https://Bücher.example": "https://xn--bcher-kva.example",
+    "https://*.straße.example:443": "https://*.xn--strae-oqa.example",
 }
 RIGHT = ["*", "null", "http*", "https://*", "http://a.example:443", "http://[::1]:8080", "tauri://localhost"]
 
@@ -140,7 +142,7 @@ def test_a_mail_password_of_several_lines_is_reported(
 @pytest.mark.parametrize(("typed", "sent"), ORIGINS.items())
 def test_an_origin_that_never_matches_gets_a_form_that_does(typed: str, sent: str) -> None:
     assert as_browsers_send(typed) == as_browsers_send(sent) == sent
-    header = sent.replace(":*", ":3000").replace("*", "https://www")
+    header = sent.replace(":*", ":3000").replace("//*", "//www").replace("*", "https://www")
     fits = [CorsRule(origins=[origin], methods=["GET"]).fits(header, "GET") for origin in (typed, sent)]
     assert fits == [False, True]
 

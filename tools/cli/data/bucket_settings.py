@@ -20,8 +20,8 @@ from peer.base.denials import policy_warnings
 from peer.base.lifecycle_names import s3_names
 from tools.cli.admin.policy_files import policy_in
 from tools.cli.data.aws_forms import Json, cors_from_aws, cors_to_aws, lifecycle_from_aws, with_cors_key
-from tools.cli.data.cors_origins import origin_warnings
-from tools.cli.data.lifecycle_words import conditions, deletions
+from tools.cli.data.cors_origins import cors_warnings
+from tools.cli.data.lifecycle_words import conditions, deletions, deletions_if_suspended, lifecycle_warnings
 from tools.cli.data.public_access import (
     ACLS_STAY,
     block_to_close,
@@ -45,7 +45,7 @@ from tools.clikit.output import (
     json_text,
     write,
 )
-from tools.clikit.prefixes import check_place, is_bare
+from tools.clikit.prefixes import check_place, filter_warnings, is_bare, is_unlikely
 from tools.clikit.rules import COMMAND, excludes, needs
 from tools.clikit.session import BucketName, client_of, confirm, connect, note, resolve
 from tools.clikit.user_files import name_of, read_json_text
@@ -115,8 +115,12 @@ def versioning(name: str, enable: bool | None) -> None:
     """
     with connect() as client:
         info = client.bucket(name) if enable is None else client.set_versioning(name, enabled=enable)
-    if enable is False:
-        note(f'warning: replacing or deleting an object of {name} now destroys its version "null" for good')
+        if enable is False:
+            note(
+                f'warning: replacing or deleting an object of {name} now destroys its version "null" for good'
+            )
+            with suppress(AtollError):  # there are no rules, or the caller may not read them
+                warn(deletions_if_suspended(client.lifecycle(name)))
     emit_one({"versioning": info.versioning}, info.versioning, [("versioning", info.versioning)])
 
 
@@ -248,7 +252,7 @@ def cors(name: str, source: str | None, remove: bool) -> None:
     rules = None if source is None else _read_cors(source, name)
     _set_setting(profile, name, "cors", rules)
     if rules is not None:
-        warn(origin_warnings(rules))
+        warn(cors_warnings(rules))
     emit_done()
     note(f"the CORS rules of {name} were {'removed' if remove else 'set'}")
 
@@ -396,7 +400,7 @@ def setting(name: str, called: str, source: str | None, remove: bool) -> None:
             if called == "lifecycle" and value is not None:
                 _note_deletions(client, name, value)
             elif called == "cors" and value is not None:
-                warn(origin_warnings(value))
+                warn(cors_warnings(value))
         emit_done()
     except Invalid as error:
         if error.code == "NoSuchPath":
@@ -458,6 +462,7 @@ def notify(
             rules = [rule for rule in rules if about != {part: rule.get(part, "") for part in about}]
             rules.append(about | {"events": named})
             rules = client.set_notifications(name, {"rules": rules})["rules"]
+            warn(filter_warnings(prefix or "", suffix or ""))
     columns = [
         Column("TARGET", lambda rule: str(rule["target"])),
         Column("EVENTS", lambda rule: ", ".join(event.removeprefix("s3:") for event in rule["events"])),
@@ -520,8 +525,8 @@ def _set_setting(profile: Profile, name: str, kind: str, value: Json | None) -> 
 
 
 def prefix_warnings(name: str, prefix: object) -> list[str]:
-    """A warning for a public prefix that was typed as a path, which object names hardly ever begin with."""
-    if isinstance(prefix, str) and prefix.startswith(("/", "./", f"{name}/")):
+    """A warning for a public prefix that was typed as a path or a list. Here `*` is a wildcard."""
+    if isinstance(prefix, str) and (prefix.startswith(f"{name}/") or is_unlikely(prefix.replace("*", "x"))):
         return [
             f"only objects whose names begin with {prefix!r} are public; a prefix usually looks like site/"
         ]
@@ -640,6 +645,7 @@ def _note_deletions(client: Client, name: str, rules: Json) -> None:
         versioned = client.bucket(name).versioning == "enabled"
     for sentence in deletions(rules, versioned):
         note(sentence)
+    warn(lifecycle_warnings(rules))
 
 
 def _warn_of_repeated_key(name: str, policy: str) -> None:

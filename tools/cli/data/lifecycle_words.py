@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from tools.cli.data.aws_forms import Json
 from tools.clikit.output import count_text, size_text
+from tools.clikit.prefixes import filter_warnings
 
 
 def deletions(lifecycle: Json, versioned: bool | None) -> Iterator[str]:
@@ -25,6 +26,16 @@ def deletions(lifecycle: Json, versioned: bool | None) -> Iterator[str]:
         if old := rule.get("expire_old"):
             kept = f", except the newest {old['keep']} of each" if old.get("keep") else ""
             yield f"{start} old versions of {objects} {count_text(old['days'], 'day')} after they were replaced{kept}"
+
+
+def deletions_if_suspended(lifecycle: Json) -> Iterator[str]:
+    """The deletions that suspending versioning makes final."""
+    return deletions({"rules": [rule | {"expire_old": None} for rule in lifecycle["rules"]]}, versioned=False)
+
+
+def lifecycle_warnings(lifecycle: Json) -> Iterator[str]:
+    for rule in lifecycle["rules"]:
+        yield from filter_warnings((rule.get("filter") or {}).get("prefix") or "")
 
 
 def conditions(given: Json) -> Iterator[str]:

@@ -11,14 +11,45 @@ import { linesOf, numberIn, othersStay, replaced, setting } from "./plan.js";
 /** @typedef {import("./change.js").Shown} Shown */
 
 const METHODS = ["GET", "HEAD", "PUT", "POST", "DELETE"];
+const MAX_AGE_S = 999_999_999;
+const SITE = /^([^\s,;]+:\/\/[^\s/,;]+|\*[^\s/,;]*|null)\/?$/;
+const HEADER = /^[\w!#$%&'*+.^`|~?-]+$/;
+const NOT_ASCII = /[^\0-~]/;
 
-/** The origin with a scheme, and without a path or the scheme's default port, as in cors_origins.py.
+/** A part of a host name as in DNS: `bücher` is `xn--bcher-kva`. One with a wildcard has no such form.
+ * @param {string} label */
+const inAscii = (label) =>
+  NOT_ASCII.test(label) && !/[*?]/.test(label) ? URL.parse(`http://${label}`)?.hostname ?? label : label;
+
+/** The origin in ASCII, with a scheme, and without a path or the scheme's default port, as in cors_origins.py.
  * @param {string} origin */
 function asBrowsersSend(origin) {
-  const [, given = "", host = ""] = origin.trim().match(/^(?:(.*?):\/\/)?([^/#,\s]*)/) ?? [];
+  const [, given = "", typed = ""] = origin.trim().match(/^(?:(.*?):\/\/)?([^/#,;\s]*)/) ?? [];
+  const host = typed.replace(/[^.:]+/g, inAscii);
   const likely = /^(localhost|127\.0\.0\.1)\b|:80$/.test(host) ? "http" : "https";
   const scheme = given || (/^(null$|[a-z-]*\*)/i.test(host) ? "" : likely); // a leading * covers the scheme
   return (scheme && `${scheme}://`) + host.replace(scheme.toLowerCase() === "http" ? /:80$/ : /:443$/, "");
+}
+
+/** A site as browsers send it. Any other text stays, and is refused. @param {string} typed */
+const siteIn = (typed) => (SITE.test(typed) ? asBrowsersSend(typed) : typed);
+
+/** Why a rule cannot be saved; "" if it can. What `old` has already is not judged.
+ * @param {Rule} rule @param {Rule | null} old */
+function mistakeIn(rule, old) {
+  const added = (/** @type {"origins" | "headers" | "exposed"} */ list) =>
+    (rule[list] ?? []).filter((one) => !old?.[list]?.includes(one));
+  if (!rule.origins.length || !rule.methods.length) return "Name a site, and choose a method.";
+  for (const site of added("origins")) {
+    if (/[,;\s]/.test(site)) return "Write each site on a line of its own, without commas or spaces.";
+    if (!SITE.test(site)) return `“${site}” is not a site. Write it as “${asBrowsersSend(site)}”.`;
+    if (NOT_ASCII.test(site)) return `“${site}” is not a site. Write it as the browser's address bar shows it.`;
+  }
+  const odd = [...added("headers"), ...added("exposed")].find((one) => !HEADER.test(one));
+  if (odd) return `“${odd}” is not the name of a header. Write only names, such as Content-Type.`;
+  const pattern = added("exposed").find((one) => one !== "*" && /[*?]/.test(one));
+  if (pattern) return `Browsers take “${pattern}” literally. Name each header that pages may read, or write * alone.`;
+  return (rule.max_age_s ?? 0) <= MAX_AGE_S ? "" : `Type a whole number of seconds, up to ${MAX_AGE_S}.`;
 }
 
 /** @param {Rule} rule */
@@ -56,23 +87,17 @@ function edit(shown, old) {
     pair(field("Seconds for which browsers remember it", age, { ...PLAIN, inputmode: "numeric" })),
   ];
   return change(shown, "cors", { title: old ? "Change a CORS rule" : "New CORS rule", form }, (known) => {
-    const names = (/** @type {string} */ text) => text.match(/[^\s,]+/g) ?? undefined;
-    const site = (/** @type {string} */ one) => (old?.origins.includes(one) ? one : one.replace(/(?<=[^/])\/$/, ""));
+    const names = (/** @type {string} */ text) => text.match(/[^\s,;]+/g) ?? undefined;
     const rule = {
       ...old,
-      origins: linesOf(origins.value, old?.origins).map(site),
+      origins: linesOf(origins.value, old?.origins).map((one) => old?.origins.includes(one) ? one : siteIn(one.trim())),
       methods: methods.value,
       headers: names(headers.value),
       exposed: names(exposed.value),
       max_age_s: numberIn(age.value),
     };
-    if (!rule.origins.length || !rule.methods.length) return { wrong: "Name a site, and choose a method." };
-    const odd = rule.origins.find((one) =>
-      !old?.origins.includes(one) && !/^([^\s,]+:\/\/[^\s/,]+|\*[^\s/,]*|null)$/.test(one)
-    );
-    if (odd?.includes(",")) return { wrong: "Write each site on a line of its own, without commas." };
-    if (odd) return { wrong: `“${odd}” is not a site. Write it as “${asBrowsersSend(odd)}”.` };
-    if (Number.isNaN(rule.max_age_s)) return { wrong: "The seconds are a whole number." };
+    const wrong = mistakeIn(rule, old);
+    if (wrong) return { wrong };
     return plan(known, old, rule);
   });
 }

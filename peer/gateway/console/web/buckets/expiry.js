@@ -2,6 +2,7 @@
 
 import { counted, DAY_MS, listed, size } from "../core/format.js";
 import { othersStay, replaced, setting } from "./plan.js";
+import { prefixMistake } from "./prefixes.js";
 
 /** @typedef {{prefix?: string, tags?: Record<string, string>, larger_than?: number, smaller_than?: number}} Filter */
 /** @typedef {{id?: string, enabled: boolean, filter?: Filter, expire?: {days?: number, date?: string}, expire_old?: {days: number, keep?: number}, expire_markers?: boolean, abort_uploads?: {days: number}}} Rule */
@@ -33,6 +34,9 @@ export function ruleWords({ enabled, filter, expire, expire_old: old, expire_mar
 
 /** @param {import("./known.js").Known} known @param {Rule | null} old @param {Rule | null} rule @returns {import("./plan.js").Plan} */
 export function planRule({ bucket, set }, old, rule) {
+  const prefix = rule?.filter?.prefix ?? "";
+  const mistake = prefix === old?.filter?.prefix ? "" : prefixMistake(prefix);
+  if (mistake) return { wrong: mistake };
   /** @type {Rule[]} */
   const before = set.lifecycle?.rules ?? [];
   if (rule && !rule.id) {
@@ -57,6 +61,17 @@ export function planRule({ bucket, set }, old, rule) {
     ...othersStay(rules.length - Number(Boolean(rule))),
   ];
   return { says, json, command: setting(json, "lifecycle", bucket.name), grave: deletes && !kept };
+}
+
+/** What the rules will do that cannot be undone once versioning is suspended, in sentences; none if they delete no files.
+ * @param {import("./known.js").Known} known */
+export function lossesIfSuspended({ set }) {
+  if (!("lifecycle" in set)) return ["The lifecycle rules are not known now. One that deletes files does so for good."];
+  /** @type {Rule[]} */
+  const rules = set.lifecycle?.rules ?? [];
+  return rules.filter((rule) => rule.enabled && rule.expire).map(({ enabled, filter, expire }) =>
+    `A lifecycle rule then deletes such files for good. ${ruleWords({ enabled, filter, expire })}`
+  );
 }
 
 /** What a rule finds expired at `now`, in words. Tags and locks are not known here, and ages are not rounded up to

@@ -8,6 +8,7 @@ import { field } from "../ui/dialog.js";
 import { oneOf, only, pair, PLAIN } from "../ui/fields.js";
 import { choice } from "../you/choice.js";
 import { change } from "./change.js";
+import { lossesIfSuspended } from "./expiry.js";
 import { NOT_KNOWN } from "./known.js";
 import { atoll, NOTHING, numberIn, same } from "./plan.js";
 
@@ -39,6 +40,7 @@ function editVersioning(shown) {
   return change(shown, "versioning", { ...look, danger: !on }, (known) => {
     const { name, versioning } = known.bucket;
     if (on === (versioning === "enabled")) return { wrong: "Another client has done this already." };
+    const losses = on ? [] : lossesIfSuspended(known);
     const says = on
       ? [
         `From now on what is deleted or replaced stays ${stays(known)}, and can be restored. It counts towards quotas.`,
@@ -47,10 +49,11 @@ function editVersioning(shown) {
       : [
         "Files that are stored from now on cannot be restored once they are deleted or replaced. Nor can those that " +
         "were stored while versioning was off or suspended.",
+        ...losses,
         "The old versions that exist stay.",
       ];
     const json = { versioning: on ? "enabled" : "suspended" };
-    return { says, json, command: atoll("versioning", name, on ? "--enable" : "--suspend") };
+    return { says, json, command: atoll("versioning", name, on ? "--enable" : "--suspend"), grave: losses.length > 0 };
   });
 }
 

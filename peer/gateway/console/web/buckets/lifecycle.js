@@ -97,6 +97,11 @@ async function edit(shown, old) {
     if (expire && markers.value) {
       return { wrong: "A rule cannot both delete files and remove delete markers. Make two rules, or choose one." };
     }
+    if (more.length && (aborted || markers.value)) {
+      return {
+        wrong: "Unfinished uploads and delete markers have neither tags nor a size. Make another rule for them.",
+      };
+    }
     if (!expire && !replaced && !aborted && !markers.value) return { wrong: "Say what the rule removes, and when." };
     const filter = { ...old?.filter, prefix: prefix.value || undefined };
     return {

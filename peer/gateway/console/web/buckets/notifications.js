@@ -8,6 +8,7 @@ import { pair, PLAIN, someOf } from "../ui/fields.js";
 import { choice } from "../you/choice.js";
 import { change } from "./change.js";
 import { atoll, othersStay, replaced, setting } from "./plan.js";
+import { prefixMistake, suffixMistake } from "./prefixes.js";
 
 /** @typedef {{id?: string, target: string, events: string[], prefix?: string, suffix?: string}} Rule */
 
@@ -83,6 +84,9 @@ async function edit(shown, old) {
   ];
   return change(shown, NAME, { title, form }, (known) => {
     if (!events.value.length) return { wrong: "Choose an event." };
+    const mistake = (prefix.value !== old?.prefix && prefixMistake(prefix.value)) ||
+      (suffix.value !== old?.suffix && suffixMistake(suffix.value));
+    if (mistake) return { wrong: mistake };
     const about = { prefix: prefix.value || undefined, suffix: suffix.value || undefined };
     return plan(known, old, { ...old, target: target.value, events: events.value, ...about });
   });

@@ -27,7 +27,7 @@ export const setting = (json, ...words) =>
 /** The lines of a text that are not empty. If it is `before`, joined, that stays exactly as it is.
  * @param {string} text @param {string[]} [before] */
 export const linesOf = (text, before = []) =>
-  text === before.join("\n") ? before : text.split("\n").map((line) => line.trim()).filter(Boolean);
+  text === before.join("\n") ? before : text.split("\n").filter((line) => line.trim());
 
 /** A whole number from 0 on; undefined for no text, NaN for any other. @param {string} text */
 export const numberIn = (text) => (text.trim() ? (/^\s*\d{1,15}\s*$/.test(text) ? Number(text) : NaN) : undefined);

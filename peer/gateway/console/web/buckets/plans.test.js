@@ -1,5 +1,5 @@
 import { same } from "../core/same.test.js";
-import { dueWords, planRule } from "./expiry.js";
+import { dueWords, lossesIfSuspended, planRule } from "./expiry.js";
 import { planBlock, planPolicy, planPublic, publicPrefixes, publicWords, statementWords } from "./policy.js";
 import { publicPart } from "./public.js";
 
@@ -28,7 +28,7 @@ Deno.test("public access changes only the statements that its form can express",
   same(publicPrefixes(before), ["site", "docs/"]);
   const after = (/** @type {string[]} */ typed) => /** @type {any} */ (planPublic(before, typed, ""));
   const added = { Effect: "Allow", Principal: "*", Action: "s3:GetObject", Resource: "arn:aws:s3:::b/new/*" };
-  same(JSON.parse(after(["site", "/new"]).json.policy).Statement, [{ Sid: "Web", ...read("site*") }, ...others, added]);
+  same(JSON.parse(after(["site", "new"]).json.policy).Statement, [{ Sid: "Web", ...read("site*") }, ...others, added]);
   same(JSON.parse(after([]).json.policy).Statement, others);
   same(after([]).says.join().includes("also opened by another statement"), true);
   same([after(["a*"]).json, after(["docs/", "site"]).json], [undefined, undefined]);
@@ -116,4 +116,24 @@ Deno.test("a policy that names someone says that it holds only for S3 programs",
     return JSON.stringify(planPolicy(known({}), JSON.stringify({ Statement }), null)).includes("only for S3 programs");
   };
   same([warns({ AWS: "arn:aws:iam::bob:root" }), warns("*")], [true, false]);
+});
+
+Deno.test("a mistyped prefix is refused, unless it is stored already", () => {
+  const rule = (/** @type {string} */ prefix, days = 1) => ({ enabled: true, filter: { prefix }, expire: { days } });
+  const stored = known({ lifecycle: { rules: [rule("/a*")] }, ...policy(read("/a/*")) }, { public: {} });
+  const mistyped = ["/logs/", "./logs/", "logs/*", "logs/ ", " logs/", "a/, b/", "a, b", "a/ b/", "a\\b", "s3://b/a/"];
+  for (const [typed, refused] of [...mistyped.map((one) => [one, true]), ["Doe, Jane/", false], [".git", false]]) {
+    const plans = [planRule(stored, null, rule(`${typed}`)), planPublic(stored, [`${typed}`], "")];
+    same([typed, ...plans.map((plan) => "wrong" in plan)], [typed, refused, refused]);
+  }
+  same("wrong" in planRule(stored, rule("/a*"), rule("/a*", 2)), false);
+  same("wrong" in planPublic(stored, ["/a/", "b/"], ""), false);
+});
+
+Deno.test("suspending versioning loses files only by an active rule that deletes them, or by unknown rules", () => {
+  const rules = [{ enabled: false, expire: { days: 1 } }, { enabled: true, expire_old: { days: 1 } }];
+  const sets = [null, { rules }, { rules: [{ enabled: true, expire: { days: 1 } }] }].map((lifecycle) => ({
+    lifecycle,
+  }));
+  same([...sets, {}].map((set) => lossesIfSuspended(known(set)).length), [0, 0, 1, 1]);
 });

@@ -4,6 +4,7 @@
 
 import { listed } from "../core/format.js";
 import { atoll, NOTHING, othersStay, same, setting } from "./plan.js";
+import { prefixMistake } from "./prefixes.js";
 
 /** @typedef {import("./known.js").Known} Known */
 /** @typedef {import("./plan.js").Plan} Plan */
@@ -139,7 +140,7 @@ export function planPublic(known, typed, s3, ignore = false) {
 function planPrefixes(known, typed, s3) {
   const { name, acl } = known.bucket;
   const before = publicPrefixes(known);
-  const folder = (/** @type {string} */ one) => one.replace(/^(\.?\/)+(?=[^/])/, "").replace(/([^/])$/, "$1/");
+  const folder = (/** @type {string} */ one) => one.replace(/([^/])$/, "$1/");
   const wanted = [...new Set(typed.map((one) => (before.includes(one) ? one : folder(one))))];
   const added = wanted.filter((one) => !before.includes(one));
   const gone = before.filter((one) => !wanted.includes(one));
@@ -163,6 +164,8 @@ function planPrefixes(known, typed, s3) {
   if (added.some((one) => /^[./]+$/.test(one))) {
     return { wrong: "That is no folder. To open all files, choose “Everybody, in the whole bucket”." };
   }
+  const mistake = typed.filter((one) => !before.includes(one)).map(prefixMistake).find(Boolean);
+  if (mistake) return { wrong: mistake };
   if (wanted.length && block.block_public_policy) {
     return { wrong: "“Block public access” refuses public policies for this bucket. Change that first." };
   }

@@ -30,5 +30,6 @@ export function understood(text) {
 export function countIn(text) {
   const plain = text.trim().toLowerCase();
   if (["", "none", "no limit"].includes(plain)) return 0;
-  return /^\d{1,3}(?:[ .,']?\d{3})*$|^\d+$/.test(plain) ? Number(plain.replace(/\D/g, "")) : null;
+  const number = Number(plain.replace(/\D/g, ""));
+  return /^\d{1,3}(?:[ .,']?\d{3})*$|^\d+$/.test(plain) && Number.isSafeInteger(number) ? number : null;
 }

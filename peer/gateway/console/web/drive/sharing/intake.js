@@ -14,6 +14,7 @@ export function room() {
     bytes() {
       const bytes = bytesIn(typed.value);
       if (!bytes) throw new Error(`The link needs a size. ${understood(typed.value)}`);
+      if (bytes > 1e15) throw new Error("A link can receive 1 PB at most.");
       return bytes;
     },
   };
