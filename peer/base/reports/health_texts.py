@@ -436,7 +436,8 @@ def disk_full(peer: str, cause: str | None) -> Reason:
 
 
 def served_disk_full(machine: str, path: str, cause: str | None) -> Reason:
-    return DISK_FULL(f"{path} on {machine} is full: {cause or NO_DETAILS}")
+    _, says_so, rest = (cause or "").partition(" is full")
+    return DISK_FULL(f"{path} on {machine} is full" + (rest if says_so else f": {cause or NO_DETAILS}"))
 
 
 DISK_READ_ONLY = _code(

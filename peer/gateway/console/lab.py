@@ -47,7 +47,7 @@ class Lab:
                 finally:
                     writer.close()
         except (OSError, ValueError, TimeoutError) as error:
-            raise Unavailable(f"the `atoll dev` that runs this cluster does not answer: {error!r}") from None
+            raise Unavailable("the `atoll dev` that runs this cluster does not answer") from error
         if "error" in told:
             raise Conflict(str(told["error"]), code="NotPossible", status=409)
         return dict(told)

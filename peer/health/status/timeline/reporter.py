@@ -127,7 +127,7 @@ class Reporter:
                 level, slow = WARNING, condition["slow"]
                 message += f": one {slow['operation']} took {slow['took_s']:g} s" if slow else ""
             elif cause := (info["full"] if flag == "full" else condition["read_only"]):
-                message += f": {cause}"
+                message = cause if f" is {flag}" in cause else f"{message}: {cause}"
             self._journal.note(level, DISK, _flag_code(flag), message)
         for flag in sorted(cleared & ENDED.keys()):
             self._journal.note(INFO, DISK, f"{_flag_code(flag)}_over", f"the disk {ENDED[flag]}")

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import ipaddress
+import os
+import socket
 import ssl
 from contextlib import suppress
 from email.message import EmailMessage
@@ -82,7 +84,7 @@ class Smtp:
                 timeout=DEADLINE_S, use_tls=self._encrypted, start_tls=self._start_tls, tls_context=self._tls,
             )  # fmt: skip
         except (aiosmtplib.SMTPException, OSError, ValueError) as error:
-            problem = str(error)
+            problem = _in_words(error)
             if isinstance(error, aiosmtplib.SMTPAuthenticationError):
                 problem += "; check the user in --smtp, and --smtp-password-file: it may need an app password"
             elif isinstance(error, aiosmtplib.SMTPSenderRefused | aiosmtplib.SMTPDataError):
@@ -101,6 +103,28 @@ class Smtp:
         message["Auto-Submitted"] = "auto-generated"
         message.set_content(mail.text, charset="utf-8")
         return message
+
+
+def _in_words(error: BaseException) -> str:
+    """The server's answer, or the reason why there is none. `str` would give Python's lists and tuples."""
+    import aiosmtplib
+
+    match error:
+        case aiosmtplib.SMTPRecipientsRefused():
+            return "; ".join(map(_in_words, error.recipients))
+        case aiosmtplib.SMTPResponseException():
+            return f"it answered {error.code} {' '.join(error.message.split())}".rstrip(".")
+        case aiosmtplib.SMTPException(__cause__=OSError() as cause) if cause.errno:
+            return _in_words(cause)
+        case ssl.SSLCertVerificationError():
+            return f"its certificate is not trusted ({error.verify_message})"
+        case ssl.SSLError():
+            return f"TLS failed ({(error.reason or 'no reason given').replace('_', ' ').lower()})"
+        case socket.gaierror():
+            return f"its name was not found ({error.strerror})"
+        case OSError(errno=int(number)):
+            return os.strerror(number).lower()
+    return str(error)
 
 
 def _domain_of(host: str) -> str:

@@ -401,3 +401,19 @@ def test_a_mail_server_that_hangs_is_given_up(monkeypatch: pytest.MonkeyPatch) -
         monkeypatch.setattr("peer.identity.accounts.mail.smtp.DEADLINE_S", 0.05)
         with pytest.raises(Unavailable, match="Timed out"):  # which the queue tries again
             asyncio.run(smtp.send(ANN, UTF8))
+
+
+def test_a_failure_is_told_in_words() -> None:
+    class Refusing(Receiver):
+        async def handle_RCPT(self, *_: object) -> str:  # noqa: N802
+            return "550 No such mailbox"
+
+    controller = serving(Refusing())
+    smtp = Smtp(f"smtp://127.0.0.1:{controller.port}", "", "")
+    try:
+        with pytest.raises(Unavailable, match=r"a mail: it answered 550 No such mailbox$"):
+            asyncio.run(smtp.send("ann@example.org", UTF8))
+    finally:
+        controller.stop()
+    with pytest.raises(Unavailable, match=r"a mail: connection refused$"):
+        asyncio.run(smtp.send("ann@example.org", UTF8))

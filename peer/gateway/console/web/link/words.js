@@ -1,5 +1,6 @@
 /** Rewrites the API's error messages for people who only want their files. Only the control room speaks of peers. */
 
+import { localTimes } from "../core/format.js";
 import { NO_MAJORITY } from "./uncoded.js";
 
 const names = new Intl.ListFormat("en", { type: "conjunction" });
@@ -39,6 +40,6 @@ export function sentence(text, code = "") {
       ? `Too few peers answer: ${names.format(missing)} cannot be reached.`
       : "Too few peers answer.";
   }
-  const quoted = withoutCommands(text).replace(/(?<=^|[ (])`([^`]+)`(?!\w)/g, "“$1”");
+  const quoted = localTimes(withoutCommands(text)).replace(/(?<=^|[ (])`([^`]+)`(?!\w)/g, "“$1”");
   return (quoted.charAt(0).toUpperCase() + quoted.slice(1)).replace(/[^.!?]$/, "$&.");
 }

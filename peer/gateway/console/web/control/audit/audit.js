@@ -1,7 +1,7 @@
 /** The audit log: who did what to accounts and the cluster, and from where. The newest comes first. */
 
 import { h, show } from "../../core/dom.js";
-import { exactly, when } from "../../core/format.js";
+import { exactly, localTimes, when } from "../../core/format.js";
 import { icon } from "../../core/icons.js";
 import { signal } from "../../core/signal.js";
 import { fail } from "../../ui/toast.js";
@@ -34,7 +34,7 @@ export function audit(who, changes) {
       h(
         "span",
         {},
-        sentence(one),
+        localTimes(sentence(one)),
         one.network && (one.kind.startsWith("session.") || one.result !== "ok")
           ? h("small", { class: "soft" }, ` from ${one.network}`)
           : "",

@@ -2,7 +2,7 @@
 
 import { h, show, showFor } from "../../core/dom.js";
 import { each } from "../../core/each.js";
-import { count, counted, duration, exactly, size, when } from "../../core/format.js";
+import { count, counted, duration, exactly, localTimes, size, when } from "../../core/format.js";
 import { icon } from "../../core/icons.js";
 import { to } from "../../core/route.js";
 import { derived, ended, signal } from "../../core/signal.js";
@@ -45,7 +45,7 @@ const row = ({ name, state, away, look, told, copied_up_to, was_copied_up_to, ch
       h("span", {}, h("a", { href: PAGE }, `Backup ${name}`)),
       h("b", {}, away ? "Away" : state[0].toUpperCase() + state.slice(1)),
     ),
-    h("p", {}, told),
+    h("p", {}, localTimes(told ?? "")),
     dated(was_copied_up_to ? "Was up to" : "Copied up to", copied_up_to ?? was_copied_up_to, "Not yet"),
     dated("Last checked", checked, "Not yet"),
   );
@@ -175,7 +175,7 @@ function card(one, changed) {
   const button = (/** @type {string} */ name, /** @type {(backup: Told) => Promise<unknown>} */ run) =>
     h("button", { onclick: () => run(one.value).then(changed, fail) }, name);
   const facts = FACTS.map(([name, read]) => {
-    const text = derived(() => read(one.value));
+    const text = derived(() => localTimes(read(one.value) ?? ""));
     return h("div", { hidden: () => !text.value }, h("dt", {}, name), h("dd", {}, () => text.value));
   });
   const word = () => (one.value.away ? "away" : one.value.state);
@@ -189,7 +189,7 @@ function card(one, changed) {
         "div",
         {},
         h("h2", {}, one.value.name, h("span", { class: () => `state ${one.value.look}` }, word)),
-        h("p", { class: "soft" }, () => one.value.told),
+        h("p", { class: "soft" }, () => localTimes(one.value.told)),
       ),
       h("div", { class: "acts" }, button("Check…", check), button("Restore…", restore), button("Remove…", remove)),
     ),

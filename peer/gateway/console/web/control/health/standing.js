@@ -1,7 +1,7 @@
 /** The peers in words: their standing, when they were last heard from, and how full they are. */
 
 import { h, show } from "../../core/dom.js";
-import { duration, size, time } from "../../core/format.js";
+import { duration, localTimes, size, time } from "../../core/format.js";
 import { derived, effect } from "../../core/signal.js";
 import { states } from "../../link/events.js";
 import { sentence } from "../log/folding.js";
@@ -18,10 +18,14 @@ export function stateWord(peer) {
   return h("span", { class: `state ${look}` }, word);
 }
 
-/** A sentence of the peers, with what stands between backticks as code. @param {() => string} words */
+/** A sentence of the peers, with local times, and with what stands between backticks as code.
+ * @param {() => string} words */
 export function withCommands(words) {
   const text = derived(words);
-  return show(h("span", {}), () => text.value.split("`").map((part, at) => (at % 2 ? h("code", {}, part) : part)));
+  return show(
+    h("span", {}),
+    () => text.value.split("`").map((part, at) => (at % 2 ? h("code", {}, part) : localTimes(part))),
+  );
 }
 
 /** What to do, and why, as far as neither the remedy nor the page's heading says that.

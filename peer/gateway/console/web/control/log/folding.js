@@ -1,5 +1,6 @@
 /** Each peer writes its own journal. This folds what several peers say of the same event into one entry. Pure. */
 
+import { localTimes } from "../../core/format.js";
 import { plain } from "../../core/plain.js";
 
 /** An entry as the API lists it. Peers of earlier versions send no `about`.
@@ -18,7 +19,7 @@ export const LOOKS = { error: "act", warning: "mind" };
  * the name of a peer, and stays as it is.
  * @param {string} message */
 export const sentence = (message) =>
-  message.replace(
+  localTimes(message).replace(
     /^(the|a|all|some|no|only|and|nothing|everything|either|with|it|its) /,
     (word) => word.charAt(0).toUpperCase() + word.slice(1),
   );

@@ -4,7 +4,7 @@
 import { now } from "../../core/clock.js";
 import { h, show, showFor } from "../../core/dom.js";
 import { each } from "../../core/each.js";
-import { exactly, time } from "../../core/format.js";
+import { exactly, localTimes, time } from "../../core/format.js";
 import { to } from "../../core/route.js";
 import { derived, signal } from "../../core/signal.js";
 import { heardAt, journal, paused, states } from "../../link/events.js";
@@ -48,7 +48,7 @@ function titled() {
 const toldNow = () =>
   isOld()
     ? `The figures below are from ${time(heardAt.value)}. The page keeps asking all peers, and goes on by itself.`
-    : (summary()?.told ?? "");
+    : localTimes(summary()?.told ?? "");
 
 function room() {
   const { message } = states.value.cluster?.room ?? {};

@@ -2,7 +2,7 @@
 
 import { h, show, showFor } from "../../core/dom.js";
 import { each } from "../../core/each.js";
-import { count, duration, exactly, size, tenths, time } from "../../core/format.js";
+import { count, duration, exactly, localTimes, size, tenths, time } from "../../core/format.js";
 import { to } from "../../core/route.js";
 import { derived, ended, signal, untracked } from "../../core/signal.js";
 import { ask } from "../../link/api.js";
@@ -230,7 +230,7 @@ function workers(peer) {
       ),
       h("td", { class: "number" }, () => (one.value.queue ? `${count(one.value.queue)} queued` : "")),
       h("td", { class: "wide" }, () =>
-        one.value.last_error || (one.value.slowed_by && `slowed by ${one.value.slowed_by}`)),
+        localTimes(one.value.last_error ?? "") || (one.value.slowed_by && `slowed by ${one.value.slowed_by}`)),
     );
   return [
     h("table", { class: "plain" }, each(h("tbody", {}), () => all.value, (one) => one.worker, row)),

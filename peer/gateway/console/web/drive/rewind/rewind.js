@@ -43,9 +43,9 @@ const zoned = new Intl.DateTimeFormat(undefined, { dateStyle: "full", timeStyle:
 /** The last rewind of this page, and the time just before it. */
 let last = { path: "", as_of: "" };
 
-/** A sentence of the peer, with local times, and about a drive. @param {string} text */
+/** A sentence of the peer, but about a drive. @param {string} text */
 const local = (text) =>
-  sentence(text).replace(/\d{4}-\d\d-\d\dT[\d:.]+Z/g, (time) => exactly(Date.parse(time))).replace(
+  sentence(text).replace(
     /\b(the|this) bucket\b/gi,
     "$1 drive",
   );
