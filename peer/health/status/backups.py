@@ -71,7 +71,7 @@ CAUSES: Final = {
         f"Find out what became of its files. If they are lost, empty the target, {_ADD_AGAIN}",
     ),
     "full": ("its target is full", _FULL_REMEDY),
-    "slow": ("its target answers too slowly", "Check the target's load, and the network to it."),
+    "slow": ("its target does not answer in time", "Check that the target runs, its load, and the connection to it."),
     "throttled": ("its target throttles it", f"Raise the target's limits, or set one: `{_ADD_COMMAND} --limit RATE`."),
     "missing": ("its target loses files", "Check the target, then run `atoll backup check {name} --all`."),
     "damaged": ("its target returns wrong bytes", "Check the target, then run `atoll backup check {name} --all`."),

@@ -10,6 +10,7 @@ import asyncio
 import logging
 import math
 from collections.abc import Collection, Sequence
+from contextlib import suppress
 from typing import Final, Self, assert_never
 
 from atoll.errors import AtollError
@@ -155,21 +156,29 @@ class Leader:
         self._retries.retry_now()
 
     async def look_at_target(self) -> None:
-        """Check for an exchange, if the status that a user is asking for would show a valid claim."""
-        if not self.claims.complete_us or not self.monitor.has_seen_target or self.failures.current():
+        """Check for an exchange or a hang, if the status that a user is asking for would show a valid claim.
+
+        Requests to a target that hangs fail only after minutes, so the look counts as a failure while it is overdue."""
+        if not self.claims.complete_us or self.failures.current():
             return
         if self._look is None or (self._look.done() and self._env.now() >= self._next_look_s):
             self._next_look_s = self._env.now() + (0 if self._target.backup.machine else S3_LOOK_INTERVAL_S)
             self._look = self._env.spawn(self._check_identity(), "backup identity")
         _, pending = await asyncio.wait([self._look], timeout=LOOK_TIMEOUT_S)
         if pending:
-            self.monitor.has_seen_target = False
+            self.failures.record(activity="look", cause="slow", message="the target does not answer")
 
     async def _check_identity(self) -> None:
         try:
-            await self.monitor.check_identity()
+            if self.monitor.has_seen_target:
+                await self.monitor.check_identity()
+            else:  # the first check is left to the monitor's poll, which also finds a target that is newer
+                with suppress(AtollError):
+                    await self._target.read_identity()
         except AtollError as error:
             self.failures.record_error("claim", error)  # the claim task clears it
+        finally:
+            self.failures.clear(activity="look")
 
     async def _dispatch(self, event: events.Event) -> None:
         for action in self.claims.on(event):
