@@ -162,7 +162,7 @@ def test_settings_of_a_bucket_mean_what_was_typed_and_reach_the_audit_log(
     visit(page, "~control/log")
     until(page, "This is what the peers report")
     page.get_by_role("link", name="audit log").click()
-    until(page, f"changed the bucket {bucket} (policy set, with public access)", ".audit")
+    until(page, f"changed the bucket {bucket} (policy set, with public access", ".audit")
 
 
 def test_the_page_and_the_command_line_doubt_the_same_prefixes_and_suffixes(browser: Browser) -> None:

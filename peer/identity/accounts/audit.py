@@ -7,7 +7,8 @@ AUDIT-2  Failures cannot fill the log. For each network, a peer writes at most M
 AUDIT-3  The log names no file of another tenant. A row of a kind `share.*` is about BUCKET/PATH or an id, and has no path in
     its detail. Only who made the row reads or finds its path; the operators' tenant also those of the root key.
 AUDIT-4  Each creation and deletion of a bucket, and each change of a setting, has a row. The code that makes the change
-    notes it (`peer.objects.callers.begin_change`), so no interface can leave it out. A row has no text of the setting.
+    notes it (`peer.objects.callers.begin_change`), so no interface can leave it out. A row sums up the new value. Of the
+    setting's text it has only sites, never a title, tag, condition, or the name of a file or folder.
 """
 
 from __future__ import annotations
@@ -66,7 +67,9 @@ class Audit:
             result = MORE if failures == MAX_FAILURES else result
         self._number = (self._number + 1) % (1 << 16)
         time_us = self._env.wall_us()
-        more = {ACTING_KEY: access_key, DETAIL: detail[:MAX_CHARACTERS]}
+        if len(detail) > MAX_CHARACTERS:
+            detail = f"{detail[: MAX_CHARACTERS - 1]}…"
+        more = {ACTING_KEY: access_key, DETAIL: detail}
         row = Audited(
             time_us, kind[:MAX_CHARACTERS], who[:MAX_CHARACTERS], user, about[:MAX_CHARACTERS],
             network[:MAX_CHARACTERS], result[:MAX_CHARACTERS], {name: text for name, text in more.items() if text} or None,

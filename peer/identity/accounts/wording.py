@@ -9,8 +9,9 @@ from urllib.parse import unquote
 
 from atoll.base.display import size_text
 from atoll.errors import AtollError
+from peer.base.times import iso_time
 from peer.identity.accounts.audit import OK
-from peer.identity.accounts.records import CONFINED, DISABLED, Limits, User, value_of
+from peer.identity.accounts.records import CONFINED, DISABLED, AccessKey, Limits, User, value_of
 from peer.identity.accounts.signin.flow import UNKNOWN
 from peer.identity.accounts.tenants import Tenants
 
@@ -77,7 +78,7 @@ PHRASES: Final = {
     "cluster.throttle": "throttle {}",
     "trace.start": "begin to trace {}",
     "dev.break": "ask for a failure of {}",
-    "dev.add": "add a peer",
+    "dev.add": "add the peer {}",
     "dev.start": "bring back {}",
     "dev.reset": "bring back all peers",
 }
@@ -86,6 +87,7 @@ _SPECIAL_CASES: Final = {
     ("session.end", ""): "sign out",
     ("session.end", "all"): "sign out everywhere",
     ("session.end", "all others"): "sign out everywhere else",
+    ("dev.add", ""): "add a peer",
     ("user.password", ""): "set a new password",
     ("encryption.set", "no new buckets"): "switch off encryption of new buckets",
 }
@@ -134,7 +136,7 @@ def _phrase(kind: str, about: str, detail: str) -> str:
         about = f"of {_files(about)}"
     elif kind == "bucket.encrypt":
         detail = ""  # it only names the setting
-    if detail and kind.endswith((".change", ".break")):
+    if detail and kind.endswith((".change", ".break", ".set")):
         detail = f"({detail})"
     return f"{words.format(about, kind=kind).strip()} {detail}".strip()
 
@@ -171,6 +173,24 @@ async def user_changes(tenants: Tenants, was: User, now: User) -> list[str]:
     if was.factors and not now.factors:
         changes.append("second factors removed")
     return changes
+
+
+def key_words(key: AccessKey) -> str:
+    """What an access key may do, and until when. Its label and its folders are left out (AUDIT-3)."""
+    rights = ["all rights of the user"] if key.grants is None else []
+    for grant in key.grants or ():
+        verbs = " and ".join(verb for verb, may in (("read", grant.read), ("write", grant.write)) if may)
+        rights.append(
+            f"{verbs or 'nothing'} in {'a part of ' if grant.prefix else ''}{grant.bucket or 'all buckets'}"
+        )
+    parts = [", ".join(dict.fromkeys(rights)) or "no rights"]
+    if key.narrowing.policies:
+        parts.append(f"limited by {', '.join(key.narrowing.policies)}")
+    if key.narrowing.policy:
+        parts.append("limited by a policy of its own")
+    if key.until_us:
+        parts.append(f"until {iso_time(key.until_us)[:19]}Z")
+    return "; ".join(parts)
 
 
 def state_words(state: str) -> str:

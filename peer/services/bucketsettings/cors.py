@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 from functools import lru_cache
 from typing import Annotated, Final
 
@@ -20,6 +21,7 @@ NAME: Final = "cors"
 MOST: Final = 100
 METHODS: Final = ("GET", "PUT", "HEAD", "POST", "DELETE")
 AGE_MOST_S: Final = 999_999_999
+_SITE: Final = re.compile(r"([\w*-]+://)?[\w.*:\[\]-]+")
 
 
 class CorsRule(Struct, kw_only=True, omit_defaults=True):
@@ -68,6 +70,15 @@ async def check(wanted: Cors, _: Change) -> str:
     if not 1 <= len(wanted.rules) <= MOST:
         raise _wrong(f"a bucket has 1 to {MOST} CORS rules")
     return json.dumps([[getattr(rule, name) for name in _STORED] for rule in wanted.rules])
+
+
+def summary(new: Cors, _: str) -> str:
+    """The methods and sites of each rule. An origin that has more than a site may hold a secret (AUDIT-4)."""
+    rules = []
+    for rule in new.rules:
+        sites = [origin if _SITE.fullmatch(origin) else "another origin" for origin in rule.origins]
+        rules.append(f"{', '.join(rule.methods)} from {'any site' if '*' in sites else ', '.join(sites)}")
+    return f"set to allow {'; '.join(rules)}"
 
 
 @lru_cache(1000)

@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from atoll.base.documents import located
 from atoll.errors import Denied, Invalid, NotFound
+from peer.base.words import counted
 from peer.identity.access.gate import need_grantable
 from peer.identity.access.layers import opened_by
 from peer.identity.access.policy import Policy, check_actions, check_json, malformed, names_in
@@ -36,7 +37,16 @@ async def check(wanted: BucketPolicy, change: Change) -> tuple[str, str]:
 
 
 def summary(new: BucketPolicy, bucket: str) -> str:
-    return "set, with public access" if checked(new.policy, bucket).is_public else "set"
+    """How much of the bucket is public. Folders are counted, not named (AUDIT-4)."""
+    statements = checked(new.policy, bucket).statements
+    public = [statement for statement in statements if statement.is_public]
+    if not public:
+        return f"set to {counted(len(statements), 'statement')}, without public access"
+    paths = {glob.text.partition("/")[2] for statement in public for glob in statement.resources} - {""}
+    if not paths or "*" in paths or any(statement.other_resources for statement in public):
+        return "set, with public access"
+    noun = "folder" if all(path.endswith("/*") for path in paths) else "path"
+    return f"set, with public access to {counted(len(paths), noun)}"
 
 
 def checked(text: str, bucket: str, principals: str | None = None, *, new: bool = True) -> Policy:

@@ -79,7 +79,7 @@ class Setting[T]:
     audit: str = "bucket.change"
     """The kind of its rows in the audit log."""
     summary: Callable[[T, str], str] = lambda value, bucket: "set"
-    """What the audit log says of a checked value, after the name. Never text that a user wrote, which may be a secret."""
+    """What the audit log says of a checked value, after the name. No secret and no name of a file or folder (AUDIT-4)."""
 
     async def read(self, objects: Objects, bucket: str) -> T | None:
         """Return the present value; None if it is not set."""

@@ -21,10 +21,12 @@ from peer.identity.access.actions import Action
 from peer.identity.access.gate import need_grantable
 from peer.identity.access.layers import opened_by_acl
 from peer.identity.accounts.records import UNLIMITED, Limits
+from peer.identity.accounts.wording import quota_words
 from peer.objects import heads, notifications
 from peer.objects.buckets import Buckets
 from peer.objects.encryption.blocking import BLOCKED
 from peer.objects.lifecycle.rules import Lifecycle
+from peer.objects.lifecycle.rules import Rule as LifecycleRule
 from peer.objects.tags import MAX_NAME_LENGTH, MAX_VALUE_LENGTH, check_tags
 from peer.objects.versions import locks
 from peer.services.bucketsettings import cors, policies, rules, website
@@ -193,9 +195,31 @@ async def _as_it_is(wanted: object, _: Change) -> object:
     return wanted
 
 
+def _rule_summary(rule: LifecycleRule) -> str:
+    actions = []
+    if rule.days is not None:
+        actions.append(f"delete after {counted(rule.days, 'day')}")
+    if rule.date is not None:
+        actions.append(f"delete from {rule.date} on")
+    if rule.old_days is not None:
+        kept = f" except the newest {rule.keep}" if rule.keep else ""
+        actions.append(f"delete old versions after {counted(rule.old_days, 'day')}{kept}")
+    if rule.markers:
+        actions.append("remove lone delete markers")
+    if rule.abort_days is not None:
+        actions.append(f"abort uploads after {counted(rule.abort_days, 'day')}")
+    is_filtered = rule.prefix or rule.tags or rule.larger_than is not None or rule.smaller_than is not None
+    scope = "for some objects" if is_filtered else "for all objects"
+    return f"{scope}{'' if rule.enabled else ', but disabled'}, {' and '.join(actions)}"
+
+
+def _lifecycle_summary(new: Lifecycle, _: str) -> str:
+    return f"set to {counted(len(new.rules), 'rule')}: {'; '.join(map(_rule_summary, new.rules))}"
+
+
 LIFECYCLE: Final = Setting[Lifecycle](
     name="lifecycle", type=rules.Lifecycle, json=OwnJson(Lifecycle.parse, Lifecycle.to_map),
-    place=ForUpkeep(),
+    place=ForUpkeep(), summary=_lifecycle_summary,
     check=_as_it_is, load=Lifecycle.decode,  # only `Lifecycle.parse` makes rules, and checks them
     get=Action.GetLifecycleConfiguration, put=Action.PutLifecycleConfiguration,
     delete=Action.PutLifecycleConfiguration, missing=Missing(code="NoSuchLifecycle", what="lifecycle rules"),
@@ -210,9 +234,15 @@ async def _notifications(wanted: Sequence[notifications.Rule], change: Change) -
     return notifications.stored(wanted)
 
 
+def _notifications_summary(new: Sequence[notifications.Rule], _: str) -> str:
+    sent = [f"{', '.join(rule.events)} to {rule.target}" for rule in new]
+    return f"set to send {'; '.join(sent) or 'nothing'}"
+
+
 NOTIFICATIONS: Final = Setting[Sequence[notifications.Rule]](
     name="notifications", type=rules.Notifications, json=OwnJson(notifications.parse, notifications.to_map),
     place=InRecord(notifications.RULES), check=_notifications, load=notifications.loaded,
+    summary=_notifications_summary,
     get=Action.GetBucketNotification, put=Action.PutBucketNotification,
 )  # fmt: skip
 
@@ -227,16 +257,24 @@ POLICY: Final = Setting[policies.BucketPolicy](
 )  # fmt: skip
 
 CORS: Final = Setting[cors.Cors](
-    name="cors", type=cors.Cors, place=InRights(cors.NAME), check=cors.check, load=cors.load,
+    name="cors", type=cors.Cors, place=InRights(cors.NAME), check=cors.check, load=cors.load, summary=cors.summary,
     get=Action.GetBucketCORS, put=Action.PutBucketCORS, delete=Action.DeleteBucketCors,
     missing=Missing(code="NoSuchCORSConfiguration", what="CORS rules"),
 )  # fmt: skip
 
 # --- website
 
+
+def _website_summary(new: website.Website, _: str) -> str:
+    if new.redirect_all is not None:
+        return "set to redirect all requests"
+    error_page = "an error page" if new.error else "no error page"
+    return f"set, with an index page, {error_page} and {counted(len(new.rules), 'redirect')}"
+
+
 WEBSITE: Final = Setting[website.Website](
     name="website", type=website.Website, place=InRights(website.NAME),
-    check=website.check, load=website.load,
+    check=website.check, load=website.load, summary=_website_summary,
     get=Action.GetBucketWebsite, put=Action.PutBucketWebsite, delete=Action.DeleteBucketWebsite,
     missing=Missing(code="NoSuchWebsiteConfiguration", what="website"),
 )  # fmt: skip
@@ -300,6 +338,7 @@ async def _tags(wanted: BucketTags, _: Change) -> bytes:
 TAGGING: Final = Setting[BucketTags](
     name="tagging", type=BucketTags, place=InRegister("tagging"),
     check=_tags, load=lambda stored: BucketTags(json.loads(stored)),
+    summary=lambda new, _: f"set to {counted(len(new.tags), 'tag')}",
     get=Action.GetBucketTagging, put=Action.PutBucketTagging, delete=Action.PutBucketTagging,
     missing=Missing(code="NoSuchTagSet", what="tags"),
 )  # fmt: skip
@@ -357,6 +396,7 @@ async def _title(wanted: str, _: Change) -> str | None:
 TITLE: Final = Setting[str](
     name="title", type=None, place=InRecord("title", obeyed=False),
     check=_title, load=lambda title: title or "", get=Action.DescribeBucket, put=Action.PutBucketTitle,
+    summary=lambda new, _: "set" if new.strip() else "removed",
 )  # fmt: skip
 
 
@@ -367,6 +407,7 @@ async def _limits(wanted: Limits, _: Change) -> list[int] | None:
 LIMITS: Final = Setting[Limits](
     name="limits", type=None, place=InRecord(heads.LIMITS),
     check=_limits, load=lambda stored: Limits(*stored or UNLIMITED), get=Action.DescribeBucket, put=Action.ManageBucket,
+    summary=lambda new, _: f"set to {quota_words(new)}",
 )  # fmt: skip
 
 SETTINGS: Final[Sequence[Setting[Any]]] = (

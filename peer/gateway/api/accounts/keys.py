@@ -34,6 +34,7 @@ from peer.identity.accounts.schema import (
     shown,
 )
 from peer.identity.accounts.tables import in_batches
+from peer.identity.accounts.wording import key_words
 from peer.objects.callers import Caller
 from peer.objects.heads import Bucket
 
@@ -190,9 +191,11 @@ async def give_key(call: Call, access_key: AccessKeyId, body: KeyToGive) -> Give
         plan=body.plan,
         latest_us=sender_until_us,
     )
-    if not body.plan and not is_new:
+    if not body.plan and is_new:
+        call.audit_detail = f"({key_words(key)})"
+    elif not body.plan:
         call.audit("key.change", f"{access_key} of {owner.name}")
-        call.audit_detail = ", ".join(changed) or "nothing new"
+        call.audit_detail = f"{', '.join(changed)}; now {key_words(key)}" if changed else "nothing new"
     answer = _entry(GivenKey, key, owner.name, new=is_new, changed=changed, warning=_warning(body.policy))
     if body.plan and "secret_key" in changed:
         made = await accounts.keys.made_with(key, call.principal.made_with(owner.id), keeps_given=True)
@@ -255,6 +258,7 @@ async def _issue(
     issued = await keys.create(owner.id, label, until_us, grants, unlock=unlock, narrowing=limits)
     await keys.confirm_made(issued.key, call.principal)
     call.audit("key.create", f"{issued.key.id} of {owner.name}")
+    call.audit_detail = f"({key_words(issued.key)})"
     return issued
 
 

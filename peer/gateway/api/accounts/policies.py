@@ -90,6 +90,7 @@ async def set_tenant_policy(call: Call, name: Name, body: PolicyToSet, *, tenant
     owner = await _audited_tenant(call, policies, name, tenant)
     check_policy(body.policy)
     is_new = not await policies.has(owner.id, name)
+    call.audit_detail = "new" if is_new else "text replaced"
     answer = _policy(await policies.set(owner.id, name, body.policy), owner)
     answer.new, answer.warning = is_new, warning_about(body.policy) or UNSET
     return answer
@@ -133,6 +134,7 @@ async def set_group(call: Call, name: Name, body: GroupToSet, *, tenant: InTenan
     owner = await _audited_tenant(call, accounts.groups, name, tenant)
     policies = await accounts.policies.checked(owner.id, body.policies)
     is_new = not await accounts.groups.has(owner.id, name)
+    call.audit_detail = f"policies: {', '.join(policies) or 'none'}"
     group = await accounts.groups.set(owner.id, name, policies)
     return shown(Group, group, tenant=owner.name, new=is_new)
 

@@ -10,6 +10,7 @@ from msgspec import UNSET, Meta, Struct, UnsetType, field
 
 from atoll.errors import invalid_argument
 from peer.base.shapes import about
+from peer.base.words import counted
 from peer.gateway.api.accounts.sso import redirect_urls
 from peer.gateway.api.accounts.users import locked_out
 from peer.gateway.api.context import Call
@@ -152,6 +153,8 @@ async def set_provider(
         raise invalid_argument(f"`ca` and the rules are larger than {MAX_RECORD_BYTES >> 10} KiB")
     entry = _entry(call, new)
     entry.changes = ["name"] if old is None else _changes(old, new)
+    changes = "new" if old is None else f"changed: {', '.join(entry.changes) or 'nothing'}"
+    call.audit_detail = f"{changes}; issuer {new.issuer}; {counted(len(rules), 'rule')}"
     entry.warning = await _check_lockout(call, old, new) or UNSET
     if not plan:
         for rule in rules:

@@ -65,6 +65,7 @@ async def create_tenant(call: Call, body: TenantToCreate) -> Tenant:
     """Create a tenant."""
     call.audit("tenant.create", body.name)
     tenant = await call.context.accounts.tenants.create(body.name, **requested(body, TENANT_FIELDS))
+    call.audit_detail = f"({quota_words(tenant.limits)})"
     return shown(Tenant, tenant)
 
 

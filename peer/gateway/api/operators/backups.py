@@ -6,6 +6,7 @@ from typing import Annotated, NotRequired, cast
 
 from msgspec import Struct
 
+from atoll.base.display import size_text
 from atoll.errors import Unavailable
 from peer.base.reports import records
 from peer.base.reports.backups import BackupReport
@@ -70,10 +71,27 @@ async def set_backup(call: Call, name: BackupName, body: Later[BackupToSet]) -> 
     """
     with noted(call, "backup_set"):
         backup = await call.context.backup_setup.apply(name, settings := await body())
+    call.audit_detail = _settings_words(backup, settings)  # only now, because viewers read the journal
     answer = cast(BackupAsSet, (await _entries(call, [backup]))[0])
     if settings.confirm and (warning := (backup.more or {}).get(WARNING)):
         answer["warning"] = warning
     return answer
+
+
+def _settings_words(backup: Backup, given: BackupToSet) -> str:
+    days = round(backup.keep_s / 86_400, 4)
+    parts = [
+        f"to {backup.address}" + (f" on {backup.machine}" if backup.machine else ""),
+        "encrypted" if backup.recipient else "not encrypted",
+        f"keeps old data for {f'{days:g} days' if days != 1 else 'a day'}",
+    ]
+    if backup.bytes_per_s:
+        parts.append(f"at most {size_text(backup.bytes_per_s)} a second")
+    if given.credentials:
+        parts.append("keys given")
+    if given.confirm:
+        parts.append("confirmed")
+    return "; ".join([*parts, f"only {', '.join(backup.buckets)}" if backup.buckets else "all buckets"])
 
 
 @route("DELETE /v1/backups/{backup}", "change_cluster", Action.Operate, audit="backup.remove", errors=[404])
@@ -94,6 +112,7 @@ async def remove_backup(call: Call, name: BackupName) -> None:
 async def check_backup(call: Call, name: BackupName, body: CheckToBegin) -> records.Backup:
     """Start a check of a backup, which compares the target with the cluster and reads data back."""
     backups = call.context.backups
+    call.audit_detail = "that reads everything back" if body.all else "that reads a sample back"
     asked_us = await backups.check(name, body.all)
     (entry,) = await _entries(call, [await backups.table.find(name)])
     if entry["check"] is None or entry["check"]["asked"] < iso_time(asked_us):

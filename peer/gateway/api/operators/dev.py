@@ -110,6 +110,8 @@ async def break_peer(
         await call.write_audit_row("dev.break", peer or "", verb)
     operation = call.request.headers.get("x-atoll-operation", "")[:64]
     reply = await call.context.lab.ask({"verb": verb, "peer": peer or "", "operation": operation})
+    if verb == "add":  # the answer begins with the new peer's name
+        call.audit("dev.add", reply["said"].partition(" ")[0])
     message = f"{reply['said']}, at the request of {call.principal.name}"
     call.context.journal.note(WARNING, ADMIN, f"dev_{verb}", message)
     return Said(reply["said"])

@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 import secrets
 from typing import Annotated
+from urllib.parse import urlsplit
 
 from msgspec import UNSET, Struct, UnsetType
 
@@ -110,6 +111,7 @@ async def create_target(call: Call, body: TargetToCreate) -> NewTarget:
     call.audit("target.create", body.name)
     tenant = None if body.tenant is None else (await call.context.accounts.tenants.find(body.tenant)).id
     new, secret = await call.context.targets.create(body.name, body.url, local=body.local, tenant=tenant)
+    call.audit_detail = f"at {urlsplit(new.url).hostname}"  # the rest of a webhook's URL is often its secret
     return NewTarget(new.name, new.url, new.local, await _tenant(call, new), iso_time(new.created_us), secret)
 
 

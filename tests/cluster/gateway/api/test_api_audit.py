@@ -137,7 +137,7 @@ def test_both_ports_record_what_is_done_to_a_bucket_without_its_secrets(cluster:
         "root created the bucket B",
         "root changed the bucket B (ownership set to ObjectWriter)",
         "root changed the bucket B (acl set to public-read)",
-        "root changed the bucket B (tagging set)",
+        "root changed the bucket B (tagging set to 1 tag)",
         "root changed the bucket B (public-access-block set to BlockPublicAcls)",
         "root deleted the bucket B",
     ]
