@@ -181,9 +181,7 @@ export function room() {
   const page = derived(() => shown().find((one) => one.name === name.value) ?? PAGES[0]);
   const known = derived(() => Boolean(states.value.cluster));
   const sheet = () => {
-    const built = name.value === MORE
-      ? more
-      : known.value
+    const built = name.value === MORE ? more : known.value || page.value?.build === lab // it brings back the peers that the other pages wait for
       ? page.value?.build
       : () => waiting(() => "Asking the peers…");
     if (!allowed.value) return forOthers();

@@ -26,6 +26,8 @@ const AGAIN_MS = 20_000;
 export const SKEW_MS = 5_000;
 /** A sign-in at another peer than the one that served the page sets no cookie, so the tab keeps its pass over reloads. */
 const KEPT = "atoll-pass";
+/** Where the tab keeps the ticket of `atoll dev`. */
+export const DEV_TICKET = "atoll-dev";
 /** For a write. The user reads it after the next sign-in. */
 const INTERRUPTED = "Your session ended before the last step was finished.";
 const VIEWED = /^\/v1\/(cluster|events)/;
@@ -210,6 +212,7 @@ export async function renewPass(token) {
   const lacks_cookie = token ? home.value !== HERE : sessionStorage.getItem(KEPT) !== null;
   if (pass && lacks_cookie) sessionStorage.setItem(KEPT, pass);
   else sessionStorage.removeItem(KEPT);
+  if (token || !told.user?.operator) sessionStorage.removeItem(DEV_TICKET);
   view = told.view ?? "";
   ends_at = Date.now() + told.pass_for_s * 1000;
   renew_at = Date.now() + (told.pass_for_s * 1000) / 2;

@@ -5,8 +5,8 @@ import { seen } from "../../core/clock.js";
 import { h, show } from "../../core/dom.js";
 import { duration } from "../../core/format.js";
 import { icon } from "../../core/icons.js";
-import { derived, effect, signal, untracked } from "../../core/signal.js";
-import { ask, Problem } from "../../link/api.js";
+import { derived, effect, ended, signal, untracked } from "../../core/signal.js";
+import { ask, DEV_TICKET, Problem } from "../../link/api.js";
 import { journal, states } from "../../link/events.js";
 import { home, lost, nameOf } from "../../link/members.js";
 import { copyable } from "../../ui/dialog.js";
@@ -32,6 +32,7 @@ const STATES = {
   full: ["disk full", "fill"],
 };
 const SAFE = "Files stay, and people go on working. Try it while you upload.";
+const OLD_TICKET = ["InvalidCredentials", "NotADevCluster"];
 const LOOK_MS = 1_000;
 const TICK_MS = 100;
 const SETTLED_MS = 1_500;
@@ -53,14 +54,24 @@ const looked = signal(Date.now());
 let ahead = 0;
 const now = () => Date.now() + ahead;
 
-/** Lets an operator in while no majority of the peers can check the session. */
-let ticket = "";
-const headers = () => (ticket ? { "x-atoll-dev": ticket } : undefined);
+/** Sends a request with the ticket, which lets an operator in while no majority of the peers can check the session. The
+ * tab keeps the ticket over reloads. It ends with its run of `atoll dev`; the session then counts again.
+ * @param {string} path @param {import("../../link/api.js").Ask} [options] @returns {Promise<any>} */
+async function askDev(path, options = {}) {
+  const ticket = sessionStorage.getItem(DEV_TICKET);
+  try {
+    return await ask(path, { ...options, headers: ticket ? { "x-atoll-dev": ticket } : undefined });
+  } catch (error) {
+    if (!ticket || !(error instanceof Problem && OLD_TICKET.includes(error.code))) throw error;
+    sessionStorage.removeItem(DEV_TICKET);
+    return ask(path, options);
+  }
+}
 
 /** Asks for the states of the peers. Throws Problem. */
 async function look() {
-  const told = await ask("/v1/dev", { headers: headers() });
-  ticket = told.ticket;
+  const told = await askDev("/v1/dev");
+  if (told.ticket) sessionStorage.setItem(DEV_TICKET, told.ticket);
   ahead = Date.parse(told.time) - Date.now();
   dev.value = told.dev;
   if (JSON.stringify(told.peers) === JSON.stringify(peers.value)) return;
@@ -141,7 +152,7 @@ effect(() => {
 async function act(verb, peer = "") {
   busy.value = `${verb} ${peer}`;
   try {
-    const { said } = await ask(`/v1/dev/${verb}`, { method: "POST", headers: headers(), json: peer ? { peer } : {} });
+    const { said } = await askDev(`/v1/dev/${verb}`, { method: "POST", json: peer ? { peer } : {} });
     if (ACTS.some(([name]) => name === verb)) broken.value = { verb, peer, at: now() };
     else toast(said.charAt(0).toUpperCase() + said.slice(1));
     if (verb === "corrupt") await ask(`/v1/cluster/workers/scrub/start?node=${peer}`, { method: "POST", json: {} });
@@ -163,6 +174,13 @@ export const backButton = (name) =>
 
 /** A `backButton` for each broken peer, for use on other pages; none if `atoll dev` does not run the cluster. */
 export const backButtons = () => peers.value.filter((one) => STATES[one.state]).map((one) => backButton(one.name));
+
+/** The `backButtons` for a page that was loaded while no majority can say who is signed in. */
+export function rescue() {
+  ended(watch());
+  return show(h("div", { class: "ways rescue" }), backButtons);
+}
+
 /** A button that starts one more peer. */
 export const addButton = () =>
   h(
