@@ -52,6 +52,16 @@ def test_a_removal_is_undone_while_its_data_moves_and_not_offered_afterwards(tmp
                 until(page, "is being drained", ".toasts")
                 assert world.call("POST", "/v1/cluster/nodes/peer-3/undrain").status == 200
 
+                # Undo would also resume the three peers that were paused before.
+                page.keyboard.press("5")
+                page.get_by_role("button", name="Resume all").wait_for()
+                page.get_by_role("button", name="More about Moving data to new owners").click()
+                page.get_by_role("menuitem", name="Pause…").click()
+                page.get_by_role("button", name="Pause", exact=True).click()
+                assert "Undo" not in until(page, "Paused", ".toasts")
+                assert world.call("POST", "/v1/cluster/workers/transition/resume?node=peer-4").status == 200
+                page.go_back()
+
                 confirm(page, "Remove", "leaves once its data has moved")
                 assert undo.is_visible()
             until(page, "It has left the ring.")
