@@ -7,7 +7,7 @@ import { counted } from "./core/format.js";
 import { place } from "./core/route.js";
 import { soon } from "./core/soon.js";
 import { derived, effect, signal, untracked } from "./core/signal.js";
-import { DEV_TICKET, renewPass, uploading, user } from "./link/api.js";
+import { renewPass, uploading, user } from "./link/api.js";
 import "./ui/palette.js";
 import { home } from "./link/members.js";
 import { inControlRoom } from "./link/words.js";
@@ -79,14 +79,7 @@ const unchecked = () =>
     "p",
     { class: "waiting", role: "status" },
     trouble.value ? `${trouble.value} This page tries again by itself.` : LOADING,
-    trouble.value && inControlRoom() && h(
-      "span",
-      {},
-      "Start the peers that are down. On a peer's machine, ",
-      h("code", {}, "atoll status"),
-      " tells more.",
-      sessionStorage.getItem(DEV_TICKET) && soon(async () => (await import("./control/lab/lab.js")).rescue, lose),
-    ),
+    trouble.value && inControlRoom() && soon(async () => (await import("./control/lab/lab.js")).rescue, lose),
   );
 
 /** Shown in place of a module that has not arrived. */

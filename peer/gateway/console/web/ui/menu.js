@@ -9,22 +9,6 @@ import { keyName } from "../core/keys.js";
 
 const narrow = matchMedia("(width < 760px)");
 
-/** A button that opens a menu. @param {string} label @param {() => Item[]} items */
-export function menuButton(label, items) {
-  const button = h(
-    "button",
-    {
-      type: "button",
-      class: "bare only-icon",
-      "aria-label": label,
-      "aria-haspopup": "menu",
-      onclick: () => menu(button, items()),
-    },
-    icon("more"),
-  );
-  return button;
-}
-
 /** Opens a menu. When it closes, the focus goes back to where it was. @param {Element | {x: number, y: number}} where @param {Item[]} items */
 export function menu(where, items) {
   if (!items.length) return;

@@ -8,7 +8,7 @@ import { ask, query } from "../../link/api.js";
 import { allOf, BUILT_IN } from "../../link/policies.js";
 import { dialog, field } from "../../ui/dialog.js";
 import { area, only, PLAIN, someOf, tick } from "../../ui/fields.js";
-import { menuButton } from "../../ui/menu.js";
+import { menuButton } from "../../ui/menu-button.js";
 import { fail, toast } from "../../ui/toast.js";
 import { waiting } from "../../ui/waiting.js";
 import { choice } from "../../you/choice.js";

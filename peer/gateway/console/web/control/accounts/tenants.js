@@ -7,7 +7,7 @@ import { signal } from "../../core/signal.js";
 import { bytesIn, understood } from "../../core/typed.js";
 import { ask, user as me } from "../../link/api.js";
 import { dialog, field } from "../../ui/dialog.js";
-import { menuButton } from "../../ui/menu.js";
+import { menuButton } from "../../ui/menu-button.js";
 import { fail, toast } from "../../ui/toast.js";
 import { paged, setQuota, stateOf, table } from "./accounts.js";
 

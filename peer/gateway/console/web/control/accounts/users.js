@@ -10,7 +10,7 @@ import { ask, mails, user as me } from "../../link/api.js";
 import { BUILT_IN } from "../../link/policies.js";
 import { copyable, dialog, field } from "../../ui/dialog.js";
 import { oneOf, only, pair, PLAIN, tick } from "../../ui/fields.js";
-import { menuButton } from "../../ui/menu.js";
+import { menuButton } from "../../ui/menu-button.js";
 import { fail, toast } from "../../ui/toast.js";
 import { choice } from "../../you/choice.js";
 import { keysOf } from "../../you/keys.js";

@@ -175,10 +175,17 @@ export const backButton = (name) =>
 /** A `backButton` for each broken peer, for use on other pages; none if `atoll dev` does not run the cluster. */
 export const backButtons = () => peers.value.filter((one) => STATES[one.state]).map((one) => backButton(one.name));
 
-/** The `backButtons` for a page that was loaded while no majority can say who is signed in. */
+/** What to do on a page that was loaded while no majority can say who is signed in. */
 export function rescue() {
-  ended(watch());
-  return show(h("div", { class: "ways rescue" }), backButtons);
+  if (sessionStorage.getItem(DEV_TICKET)) ended(watch());
+  return h(
+    "div",
+    { class: "rescue" },
+    "Start the peers that are down. On a peer's machine, ",
+    h("code", {}, "atoll status"),
+    " tells more.",
+    show(h("div", { class: "ways" }), backButtons),
+  );
 }
 
 /** A button that starts one more peer. */

@@ -8,7 +8,7 @@ import { signal } from "../../core/signal.js";
 import { ask } from "../../link/api.js";
 import { states } from "../../link/events.js";
 import { copyable, dialog, field } from "../../ui/dialog.js";
-import { menuButton } from "../../ui/menu.js";
+import { menuButton } from "../../ui/menu-button.js";
 import { fail, toast } from "../../ui/toast.js";
 import { mayAct } from "../ring/act.js";
 import { kindOf, workStanding } from "../health/judged.js";

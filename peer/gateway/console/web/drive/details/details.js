@@ -4,7 +4,7 @@ import { h, show } from "../../core/dom.js";
 import { counted, exactly, size } from "../../core/format.js";
 import { icon } from "../../core/icons.js";
 import { signal, untracked } from "../../core/signal.js";
-import { menuButton } from "../../ui/menu.js";
+import { menuButton } from "../../ui/menu-button.js";
 import { fail } from "../../ui/toast.js";
 import { download } from "../download/download.js";
 import { driveNamed } from "../drives/drives.js";

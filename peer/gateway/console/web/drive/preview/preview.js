@@ -8,7 +8,7 @@ import { isTyping } from "../../core/keys.js";
 import { back, inTurn, isAt, to } from "../../core/route.js";
 import { derived, effect, scope, signal } from "../../core/signal.js";
 import { swipes } from "../../core/swipes.js";
-import { menuButton } from "../../ui/menu.js";
+import { menuButton } from "../../ui/menu-button.js";
 import { fail, messages } from "../../ui/toast.js";
 import { follow } from "../listing/changes.js";
 import { glimpse, reader } from "./document.js";

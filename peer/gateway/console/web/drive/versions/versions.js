@@ -6,7 +6,7 @@ import { signal } from "../../core/signal.js";
 import { ask, at } from "../../link/api.js";
 import { sentence } from "../../link/words.js";
 import { dialog } from "../../ui/dialog.js";
-import { menuButton } from "../../ui/menu.js";
+import { menuButton } from "../../ui/menu-button.js";
 import { fail, toast } from "../../ui/toast.js";
 import { download } from "../download/download.js";
 import { olderVersions } from "./earlier.js";
