@@ -500,8 +500,10 @@ class ShareInfo(Record):
     """Whether the link has ended because its files were deleted, or moved where it could not follow."""
     expired: bool = False
     """Whether the link has expired, by the cluster's clock."""
+    other_tenant: bool = False
+    """With `files_gone`: nothing was deleted, but you or the bucket have moved to another tenant."""
 
-    _IF_SET = ("to", "edit", "user", "files_gone", "expired")
+    _IF_SET = ("to", "edit", "user", "files_gone", "expired", "other_tenant")
 
     def to_json(self) -> dict[str, Any]:
         """The fields for JSON, with either `key` or `prefix`. They include the `url` that opens the link."""

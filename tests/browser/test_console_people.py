@@ -2,17 +2,16 @@
 
 from __future__ import annotations
 
-import json
 import zipfile
 from pathlib import Path
-from typing import Any
 
 import pytest
 from playwright.sync_api import Browser, Page, Route, expect
 
 from tests.support.cluster.world import ClusterWorld
-from tests.support.console.browser import load_rest, page_of, until, violations
+from tests.support.console.browser import page_of, until, violations
 from tests.support.console.photos import photo
+from tests.support.console.sharing import act, add, give, menu_of, press, show
 from tests.support.console.steps import Owner, choose, upload
 from tests.support.effort import only
 from tests.support.waiting import wait_until
@@ -20,41 +19,8 @@ from tests.support.waiting import wait_until
 LIST = "virtual-list"
 
 
-def give(owner: Owner, **what: Any) -> str:
-    made = owner.call("POST", "/v1/shares", json.dumps({"bucket": owner.drive, **what}).encode())
-    assert made.status == 201, made.json
-    return str(made.json["id"])
-
-
 def keys(owner: Owner) -> list[str]:
     return [one["key"] for one in owner.call("GET", "/v1/buckets/<drive>/objects").json["objects"]]
-
-
-def show(page: Page, address: str, words: str) -> None:
-    page.evaluate("address => history.replaceState(null, '', address)", f"#/{address}")
-    page.reload()
-    until(page, words)
-    load_rest(page)
-
-
-def press(page: Page, name: str) -> None:
-    page.locator("dialog").last.get_by_role("button", name=name, exact=True).click()
-
-
-def menu_of(page: Page, name: str) -> list[str]:
-    page.get_by_label(f"More for {name}").dispatch_event("click")
-    page.get_by_role("menuitem").first.wait_for()
-    return [text.split("\n")[0] for text in page.get_by_role("menuitem").all_inner_texts()]
-
-
-def act(page: Page, name: str, action: str) -> None:
-    menu_of(page, name)
-    page.get_by_role("menuitem", name=action).click()
-
-
-def add(page: Page, name: str) -> None:
-    page.get_by_label("User name or e-mail").fill(name)
-    page.keyboard.press("Enter")
 
 
 def refusals(page: Page) -> list[str]:

@@ -222,9 +222,11 @@ class AccountOperations:
         """Sign a user in, and act for this user from now on. Returns the session's token, for `token=` of other clients.
 
         If a one-time code is needed as well, `code(factors)` is called. That function gets the kinds of factors that are
-        accepted, and returns a code of one of them. After many wrong passwords, even a user without a second factor may
-        need a mailed code. Raises Denied for a wrong name, password or code, for a disabled account, and if a code is
-        needed but `code` is None. Raises Unavailable (TooManyTries) after too many wrong tries.
+        accepted, and returns a code of one of them; if there are none, a recovery code. After many wrong passwords, even a
+        user without a second factor may need a mailed code.
+
+        Raises Denied for a wrong name, password or code, for a disabled account, and if a code is needed but `code` is
+        None. Raises Unavailable (TooManyTries) after too many wrong tries.
         """
         # A repeated request makes a second session. Nobody can use the first, whose token was lost with the answer.
         body = {"user": user, "password": password}
@@ -232,7 +234,8 @@ class AccountOperations:
         found = yield Call(request, _signed_in, ok=(200, 401))
         if isinstance(found, Challenge):
             if code is None:
-                raise Denied(f"sign in: a code is needed as well: {' or '.join(found.factors)}", status=401)
+                kinds = " or ".join(found.factors) or "a recovery code, because no other can be sent"
+                raise Denied(f"sign in: a code is needed as well: {kinds}", status=401)
             answer = {"challenge": found.ticket, "code": code(found.factors)}
             found = yield Call(
                 json_request("POST", "/v1/auth/code", "enter the code", answer, Repeat.NEVER), _token

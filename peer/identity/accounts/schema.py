@@ -102,8 +102,8 @@ class User(Struct):
     """Present, and true, if the last sign-in is older than the provider's `lapse_s`. The user's sessions and access keys
     then stop working until the next sign-in."""
     warning: str | UnsetType = UNSET
-    """After a change, a note that it holds only until a provider's rules give the user other rights. After a creation, a
-    warning that an earlier tenant of this name has buckets."""
+    """After a change, a note that it holds only until a provider's rules give the user other rights, or that the user's
+    links and shares have stopped working. After a creation, a warning that an earlier tenant of this name has buckets."""
     earlier_tenant: str | UnsetType = UNSET
     """The latest earlier tenant of this name that has buckets, if `warning` is about one."""
 

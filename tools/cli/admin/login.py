@@ -97,6 +97,8 @@ def _sign_in_with_browser(profile: Profile, provider: str | None) -> str:
 
 
 def _ask_code(factors: tuple[str, ...]) -> str:
+    if not factors:
+        return _ask("No code can be sent to you. Enter a recovery code, or ask an operator")
     where = {"email": "mailed to you", "totp": "of your authenticator app", "hook": "sent to you"}
     return _ask(f"Code, {' or '.join(where.get(factor, factor) for factor in factors)}")
 

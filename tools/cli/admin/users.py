@@ -217,7 +217,7 @@ def disable(names: tuple[str, ...]) -> None:
 @click.argument("names", metavar="USER...", nargs=-1, required=True, shell_complete=users)
 @connects
 def enable(names: tuple[str, ...]) -> None:
-    """Enable disabled users again. Their access keys and share links work again; their former sessions do not.
+    """Enable disabled users again. Their access keys and share links work again; former sessions and invitations do not.
 
     This also activates a new user who has not confirmed the e-mail address yet.
     """

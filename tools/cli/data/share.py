@@ -165,7 +165,7 @@ def _share_with(bucket: str, key: str, recipient: str, **terms: Any) -> None:
 
 def _expiry(row: Mapping[str, Any]) -> str:
     if row.get("files_gone"):
-        return "files gone"
+        return "other tenant" if row.get("other_tenant") else "files gone"
     return time_text(parse_time(row["expires"])) if row["expires"] else "never"
 
 

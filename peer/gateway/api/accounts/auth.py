@@ -81,7 +81,7 @@ class Challenge(Struct):
     """Identifies the sign-in that waits for a one-time code."""
     factors: list[str]
     """The kinds of second factors that are accepted. A one-time code was sent already, unless the user has an authenticator
-    app (totp)."""
+    app (totp). Kinds by which no code can reach the user are left out. If none is left, only a recovery code works."""
 
 
 class CodeNeeded(Struct):

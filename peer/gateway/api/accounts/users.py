@@ -8,7 +8,7 @@ from typing import Annotated, Any, Final
 
 from msgspec import UNSET, Struct
 
-from atoll.errors import AtollError, Conflict, invalid_argument
+from atoll.errors import AtollError, Conflict, NotFound, invalid_argument
 from peer.base.shapes import Time, about
 from peer.base.times import SECOND_US, iso_time
 from peer.gateway.api.context import Call, links_url
@@ -44,6 +44,7 @@ from peer.identity.accounts.schema import (
     requested,
     shown,
 )
+from peer.identity.accounts.signin.factors import check_codes_arrive
 from peer.identity.accounts.signin.flow import INVITED_S, LINK_S, RESET_S
 from peer.identity.accounts.signin.throttles import signed_in_us
 from peer.identity.accounts.tables import in_batches
@@ -172,15 +173,18 @@ async def get_user(call: Call, name: UserName) -> User:
     errors=[(
         409,
         "EmailTaken: another account has the address. OwnAccount: operators cannot take away their own rights."
-        " PoliciesStay: policies and groups stay in their tenant, so name new ones.",
+        " PoliciesStay: policies and groups stay in their tenant, so name new ones."
+        " AddressNeeded: the user's one-time codes go to this address or number, so also give `reset_factors`.",
     )],
 )  # fmt: skip
 async def change_user(call: Call, name: UserName, body: UserChange) -> User:
     """Change the given fields of a user.
 
-    Disabling a user ends all their sessions within 5 s. Replacing the e-mail address withdraws the user's invitations
-    and codes for a new password. An operator who loses that role moves from the tenant of the operators to a new one,
-    unless the body names a tenant. The request takes several writes, so after an error some changes may have been made.
+    Disabling a user ends all their sessions within 5 s, and their invitations and sign-in links for good. Replacing the
+    e-mail address withdraws the user's invitations and codes for a new password. A user's links and shares work only
+    while the user is in the tenant of their bucket. An operator who loses that role moves from the tenant of the
+    operators to a new one, unless the body names a tenant. The request takes several writes, so after an error some
+    changes may have been made.
     """
     accounts = call.context.accounts
     user = await accounts.users.find(name)
@@ -199,6 +203,7 @@ async def change_user(call: Call, name: UserName, body: UserChange) -> User:
     others = {"tenant": home, "state": state or old.state, "email": old.email if email is None else email}
     planned = with_limits(updated(old, wanted | others), narrowing)
     call.audit_detail = await _audit_detail(call, old, planned, body, demoted=demoted)
+    check_codes_arrive(old, planned)
     overrules = old.sso and (old.role, old.tenant, old.policies) != (role, home, planned.policies)
     if overrules:
         user = await accounts.users.change(user.id, overruled)
@@ -226,11 +231,28 @@ async def change_user(call: Call, name: UserName, body: UserChange) -> User:
     if target is not None and target != before.tenant:
         await leave(accounts, call.objects.buckets, before)
     answer = await _answer(call, user)
+    warnings = []
     if overrules:
-        answer.warning = (
+        warnings.append(
             f"this holds until the rules of the provider give {user.name} other rights than they did"
         )
+    if user.tenant != old.tenant and await _has_links_into(call, user, old.tenant):
+        warnings.append(
+            f"the links and shares that {user.name} made in the former tenant have stopped working"
+        )
+    answer.warning = "; ".join(warnings) or UNSET
     return answer
+
+
+async def _has_links_into(call: Call, user: records.User, tenant: bytes) -> bool:
+    now_us = call.context.replica.env.wall_us()
+    with suppress(AtollError):  # the user has moved, so the request must not fail
+        links = await call.context.accounts.links.of(user.id)
+        for name in {link.bucket for link in links if not (link.lost_files or link.has_expired(now_us))}:
+            with suppress(NotFound):
+                if (await call.context.gate.look(name))[0].tenant == tenant:
+                    return True
+    return False
 
 
 async def _set_state(call: Call, user: records.User, state: str | None) -> records.User:

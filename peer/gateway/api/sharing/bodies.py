@@ -137,6 +137,8 @@ class Share(Struct, kw_only=True):
     """Set if the link or share has ended because its files were deleted, or moved where it could not follow. Removing their
     delete markers makes it work again, unless something newer has its name; a copy of an old version counts as newer. Also
     set if its bucket was removed (even if that was restored later), or now belongs to another tenant."""
+    other_tenant: bool | UnsetType = UNSET
+    """With `files_gone`: nothing was deleted, but you or the bucket have moved to another tenant."""
     to: SharedWith | UnsetType = UNSET
     """The recipient of a share with people. Absent if you have received the share as a member of a group."""
     edit: bool | UnsetType = UNSET

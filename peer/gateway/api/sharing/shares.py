@@ -217,6 +217,8 @@ async def list_shares(
         share = _entry(call, f.link, maker_of(call, f), to)
         if _has_lost_bucket(call, f.link, buckets):
             share.files_gone = True
+            exists = f.link.bucket in buckets and buckets[f.link.bucket].id == f.link.bucket_id
+            share.other_tenant = (exists and not f.link.lost_files) or UNSET
         elif f.user is None and not share.expired:  # it has ended with the access key that created it
             share.expired, share.expires = True, iso_time(call.context.replica.env.wall_us() - SECOND_US)
         return share

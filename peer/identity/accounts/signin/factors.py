@@ -17,7 +17,7 @@ from typing import Final, NamedTuple
 
 import pyotp
 
-from atoll.errors import Denied, invalid_argument
+from atoll.errors import Conflict, Denied, invalid_argument
 from peer.base.times import SECOND_US
 from peer.identity.accounts.mail.outbox import Outbox
 from peer.identity.accounts.mail.texts import Mails
@@ -44,16 +44,23 @@ MAX_SENT: Final = 10
 RECOVERY_CODES: Final = 10
 RECOVERY_CHARACTERS: Final = 10
 _LETTERS: Final = "abcdefghjkmnpqrstuvwxyz23456789"
+_UNSENT: Final = (
+    "no one-time code can be sent, because the account's address or number is missing, or this server cannot send codes;"
+    " enter a recovery code, or ask an operator"
+)
 
 
 class SecondFactorRequired(Denied):
-    """The password is right, but a code from one of `factors` is needed too. `challenge` is the pending sign-in's ticket."""
+    """The password is right, but a code from one of `factors` is needed too. `challenge` is the pending sign-in's ticket.
+
+    Without `factors`, no code can reach the user, and only a recovery code helps.
+    """
 
     code = "SecondFactorRequired"
     status = 401
 
     def __init__(self, challenge: str, factors: Sequence[str]) -> None:
-        super().__init__(f"a one-time code is needed as well: {' or '.join(factors)}")
+        super().__init__(f"a one-time code is needed as well: {' or '.join(factors)}" if factors else _UNSENT)
         self.challenge = challenge
         self.factors = tuple(factors)
 
@@ -83,19 +90,22 @@ class Factors:
         self, user: User, kinds: Sequence[str], origin: Origin, issuer: Issuer | None = None
     ) -> SecondFactorRequired:
         """Start a pending sign-in, and return the error for the client. Sends a code at once unless TOTP is accepted."""
-        sent = () if TOTP in kinds else kinds
+        usable = [kind for kind in kinds if self._reaches(user, kind)]
+        sent = () if TOTP in usable else usable
         code = await self._new_code(user, origin) if sent else ""
         ticket = await self._proofs.begin(
             user, SIGN_IN, CODE_S, code=code, about=" ".join(kinds), issuer=issuer
         )
         self._send(user, sent, code, CODE_S)
-        return SecondFactorRequired(ticket, kinds)
+        return SecondFactorRequired(ticket, usable)
 
     async def send(self, ticket: str, kind: str, origin: Origin) -> None:
         """Send a new code for a pending sign-in. It replaces the previous one."""
         proof, user = await self.waiting(ticket)
         if kind == TOTP or kind not in proof.about.split():
             raise invalid_argument(f"no one-time code can be sent by {kind[:20]!r} here")
+        if not self._reaches(user, kind):
+            raise invalid_argument(_UNSENT)
         code = await self._new_code(user, origin)
         await self._proofs.change_code(proof, code)
         self._send(user, [kind], code, (proof.until_us - self._env.wall_us()) / SECOND_US)
@@ -144,8 +154,12 @@ class Factors:
         await self._throttles.take("sent", _throttle_key(user, origin), MAX_SENT)
         return f"{secrets.randbelow(1_000_000):06d}"
 
+    def _reaches(self, user: User, kind: str) -> bool:
+        """Whether the user can get a code of this kind through this peer."""
+        has_channel = {EMAIL: self._outbox.can_mail, HOOK: self._outbox.has_hook}.get(kind, True)
+        return has_channel and _has_address(user, kind)
+
     def _send(self, user: User, kinds: Sequence[str], code: str, life_s: float) -> None:
-        """Queue a code for EMAIL, HOOK or both. A channel that this peer lacks is silently skipped."""
         if EMAIL in kinds:
             self._outbox.mail(user.email, self._mails.code(code, life_s))
         if HOOK in kinds:
@@ -210,17 +224,30 @@ class Factors:
         return [f"{code[:5]}-{code[5:]}" for code in codes]
 
     def _check_kind(self, user: User, kind: str) -> None:
-        problem = {
-            EMAIL: ""
-            if user.email and self._outbox.can_mail
-            else "codes by mail need an e-mail address, and a mail server in this cluster",
-            TOTP: "",
-            HOOK: ""
-            if user.phone and self._outbox.has_hook
-            else "these codes need a phone number, and a hook for codes in this cluster",
-        }.get(kind, f"a second factor is one of {', '.join(KINDS)}")
-        if problem:
-            raise invalid_argument(problem)
+        if kind not in KINDS:
+            raise invalid_argument(f"a second factor is one of {', '.join(KINDS)}")
+        if not self._reaches(user, kind):
+            raise invalid_argument(
+                "codes by mail need an e-mail address, and a mail server in this cluster"
+                if kind == EMAIL
+                else "these codes need a phone number, and a hook for codes in this cluster"
+            )
+
+
+def check_codes_arrive(old: User, new: User) -> None:
+    """Raise Conflict if a change removes the last address at which a user gets the codes for signing in."""
+    had = [kind for kind in new.factors if _has_address(old, kind)]
+    if had and not any(_has_address(new, kind) for kind in new.factors):
+        what = "e-mail address" if EMAIL in had else "phone number"
+        raise Conflict(
+            f"the codes with which {old.name} signs in go to this {what}, so {old.name} would be locked out;"
+            f" give another one, or first switch off the codes (`atoll user set {old.name} --reset-factors`)",
+            code="AddressNeeded", status=409,
+        )  # fmt: skip
+
+
+def _has_address(user: User, kind: str) -> bool:
+    return bool({EMAIL: user.email, HOOK: user.phone}.get(kind, True))
 
 
 def _throttle_key(user: User, origin: Origin) -> bytes:

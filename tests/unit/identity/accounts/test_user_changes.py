@@ -35,6 +35,26 @@ async def patch(peer: Peer, accounts: Accounts, **fields: Any) -> Any:
     return await change_user(call, "ann", UserChange(**fields))
 
 
+@pytest.mark.parametrize(("kind", "field"), [("email", "email"), ("hook", "phone")])
+def test_the_last_address_for_codes_goes_only_with_the_codes(kind: str, field: str) -> None:
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
+        accounts = accounts_of(a)
+        user = await accounts.users.create(NewUser("ann", "ann@example.org", "+43 1 234567"))
+        await accounts.users.change(user.id, lambda old: old._replace(factors=(kind,)))
+        with pytest.raises(Conflict, match="locked out"):
+            await patch(a, accounts, **{field: ""})
+        assert getattr(await accounts.users.get(user.id), field)
+
+        await accounts.users.change(user.id, lambda old: old._replace(factors=(kind, "totp")))
+        await patch(a, accounts, **{field: ""})
+        user = await accounts.users.change(user.id, lambda old: old._replace(factors=(kind,)))
+        assert (await accounts.factors.ask(user, user.factors, Origin("192.0.2.0/24"))).factors == ()
+        await patch(a, accounts, email="new@example.org", phone="+43 1 765432")
+        await patch(a, accounts, reset_factors=True, **{field: ""})
+
+    simulate(scenario)
+
+
 def test_a_user_is_disabled_before_it_gains_rights(monkeypatch: pytest.MonkeyPatch) -> None:
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         accounts = accounts_of(a)

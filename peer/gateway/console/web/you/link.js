@@ -8,7 +8,7 @@ import { toast } from "../ui/toast.js";
 
 /** What the sign-in page shows after a link that did not sign in: the reason, or the challenge whose code is still
  * missing. `refused`: the reason, after a provider.
- * @type {import("../core/signal.js").Signal<{wrong?: string, refused?: string, challenge?: string}>} */
+ * @type {import("../core/signal.js").Signal<{wrong?: string, refused?: string, challenge?: string, factors?: string[]}>} */
 export const linkResult = signal({});
 
 const VOID = "This link was used already, or is too old. Sign in here, or ask for another one.";
@@ -43,7 +43,7 @@ export async function useLink() {
     if (!(error instanceof Problem) || !error.status || error.status === 503) throw error;
     ticket = "";
     const wrong = error.code === "CodeExpired" ? VOID : error.message;
-    linkResult.value = error.code === "SecondFactorRequired" ? { challenge: String(error.more.challenge) } : { wrong };
+    linkResult.value = error.code === "SecondFactorRequired" ? error.more : { wrong };
     if (user.value === undefined) await renewPass();
     if (user.value) {
       toast(`${wrong ?? "A code is needed."} You are still signed in as ${user.value.name}.`, { error: true });

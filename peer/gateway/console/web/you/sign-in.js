@@ -3,7 +3,7 @@
 import { h, show } from "../core/dom.js";
 import { icon } from "../core/icons.js";
 import { signal } from "../core/signal.js";
-import { ask, domains, mails, needsOperator, Problem, registration, renewPass, user } from "../link/api.js";
+import { ask, domains, mails, needsOperator, Problem, registration, renewPass, user, version } from "../link/api.js";
 import { field } from "../ui/dialog.js";
 import { toast } from "../ui/toast.js";
 import { firstOperator } from "./first-operator.js";
@@ -18,6 +18,9 @@ const HOW = /** @type {const} */ ({
   email: "We mailed you a code. It expires within 5 minutes.",
   hook: "We sent you a code. It expires within 5 minutes.",
 });
+
+const UNSENT = "No code can be sent: your account lacks the address for it, or this server cannot send codes. " +
+  "Enter one of your recovery codes, or ask the person who runs this Atoll.";
 
 /** Everybody reads the same, so that nobody learns which accounts exist, or have an address. */
 const OTHER_WAY = "ask the person who runs this Atoll for a new password.";
@@ -38,8 +41,8 @@ function decoded(part) {
 }
 
 /** The page for signing in, and for links in mails.
- * @param {{wrong?: string, refused?: string, challenge?: string, told?: string}} [begun] As `linkResult`, and a message. */
-export function signIn({ wrong: first = "", refused: reason = "", challenge = "", told = "" } = {}) {
+ * @param {{wrong?: string, refused?: string, challenge?: string, factors?: string[], told?: string}} [begun] As `linkResult`, and a message. */
+export function signIn({ wrong: first = "", refused: reason = "", challenge = "", factors = [], told = "" } = {}) {
   const link = mailed.value;
   const step = signal(/** @type {Step} */ (link?.step ?? (challenge ? "code" : "in")));
   const [name, email, password, code] = [
@@ -49,8 +52,8 @@ export function signIn({ wrong: first = "", refused: reason = "", challenge = ""
     signal(link?.code ?? ""),
   ];
   const [busy, wrong, refused, said] = [signal(false), signal(first), signal(reason), signal(told)];
-  /** The kinds of codes that are accepted, if known. */
-  const kinds = signal(/** @type {string[]} */ ([]));
+  /** The kinds of codes that are accepted and can reach the user. */
+  const kinds = signal(factors);
   const spare = signal(false);
 
   const turn = (/** @type {Step} */ next, /** @type {string} */ why = "") => {
@@ -61,6 +64,11 @@ export function signIn({ wrong: first = "", refused: reason = "", challenge = ""
     spare.value = false;
     step.value = next;
     forgetMailed();
+  };
+  /** A link leads to the step "code" before the page has learned what the server offers. */
+  const startOver = async () => {
+    if (!version.value) await renewPass();
+    turn("in");
   };
   const come = async (/** @type {string} */ token) => {
     await renewPass(token);
@@ -92,7 +100,7 @@ export function signIn({ wrong: first = "", refused: reason = "", challenge = ""
         await come((await ask("/v1/auth/code", { method: "POST", json, single: true })).token);
       } catch (error) {
         if (!(error instanceof Problem && error.code === "CodeExpired")) throw error;
-        turn("in");
+        await startOver();
         wrong.value = "That took too long, or too many codes were wrong. Sign in again.";
       }
     },
@@ -221,26 +229,21 @@ export function signIn({ wrong: first = "", refused: reason = "", challenge = ""
       const [kind] = kinds.value;
       const sent = kinds.value.filter((one) => one !== "totp");
       const how = kinds.value.includes("totp") ? HOW.totp : HOW[/** @type {keyof typeof HOW} */ (kind)];
+      const recovery = "Enter one of the recovery codes that you have kept. Each works once.";
       return [
         h("h1", {}, "One more step"),
-        h(
-          "p",
-          { class: "soft" },
-          spare.value
-            ? "Enter one of the recovery codes that you have kept. Each works once."
-            : how ?? "Enter the code from your mail or your authenticator app.",
-        ),
-        codeField(spare.value ? "letters" : "digits"),
+        kind ? h("p", { class: "soft" }, spare.value ? recovery : how) : h("p", { class: "wrong" }, UNSENT),
+        codeField(spare.value || !kind ? "letters" : "digits"),
         ...end("Continue"),
         others(
           ...(spare.value
             ? []
             : sent.map((one) => act(one === "email" ? "Mail me a new code" : "Send a new code", send(one)))),
-          act(spare.value ? "Enter a usual code" : "Use a recovery code", () => {
+          kind && act(spare.value ? "Enter a usual code" : "Use a recovery code", () => {
             code.value = "";
             spare.value = !spare.value;
           }),
-          way("Back", "in"),
+          act("Back", () => busily(startOver)),
         ),
       ];
     },

@@ -26,6 +26,10 @@ const ROLES = /** @type {const} */ ([
   ["operator", "Operator", "Can change the cluster, and every account."],
 ]);
 
+/** What a user loses by leaving a tenant. @param {One} one */
+const leaving = ({ name }) =>
+  `The links and shares that ${name} has made stop working. They work again if their drive follows, or ${name} moves back.`;
+
 /** Makes an invitation for a user without a password, shows it, and offers to mail it. @param {One} one */
 async function invite({ name, email }) {
   const path = `/v1/users/${encodeURIComponent(name)}/link`;
@@ -202,6 +206,7 @@ function userActs(one, changed) {
       `Move ${one.name} to another tenant`,
       [
         h("p", {}, `${one.name} will see the drives of that tenant, and no longer those of ${one.tenant}, which stay.`),
+        h("p", {}, leaving(one)),
         loses
           ? h(
             "p",
@@ -225,6 +230,10 @@ function userActs(one, changed) {
       [
         choice("Role", wanted, ROLES.map(([name, title]) => [name, title])),
         h("p", { class: "soft", role: "status" }, () => ROLES.find(([name]) => name === wanted.value)?.[2] ?? ""),
+        only(
+          () => one.role === "operator" && one.tenant === "operators" && wanted.value !== one.role,
+          h("p", {}, `${one.name} moves to a new tenant, and no longer sees the operators' drives. ${leaving(one)}`),
+        ),
       ],
       () => change({ role: wanted.value }),
       { does: "Save", ready: () => wanted.value !== one.role },
@@ -232,6 +241,11 @@ function userActs(one, changed) {
     if (!now) return;
     changed(now);
     tell(now, `${one.name} is ${now.role === "operator" ? "an operator" : `a ${now.role}`}`);
+  };
+  const enable = async () => {
+    const now = await change({ state: "active" });
+    changed(now);
+    toast(`${one.name} is enabled${now.password || now.sso ? "" : ", and needs a new invitation to sign in"}`);
   };
   const remove = async () => {
     const done = await dialog(
@@ -284,7 +298,8 @@ function userActs(one, changed) {
       "out",
       asked(
         `Sign ${one.name} out everywhere?`,
-        "All sessions end within 5 seconds. Access keys keep working; revoke them under “Access keys”.",
+        "All sessions end within 5 seconds, and so do open invitations and links that sign in. Access keys keep " +
+          "working; revoke them under “Access keys”.",
         { end_sessions: true },
         "Sign out",
         `${one.name} is signed out everywhere`,
@@ -293,13 +308,13 @@ function userActs(one, changed) {
     ...(one.sso ? [] : [["Another tenant…", "person", move]]),
     ...(own ? [] : [
       ...(one.sso ? [] : [["Role…", "atoll", role]]),
-      one.state === "disabled" ? ["Enable again", "check", async () => changed(await change({ state: "active" }))] : [
+      one.state === "disabled" ? ["Enable again", "check", enable] : [
         "Disable…",
         "close",
         asked(
           `Disable ${one.name}?`,
-          "Sessions, access keys, and the links and shares that this user made stop working within 5 seconds, until " +
-            "you enable this user again. Drives stay.",
+          "Access keys, and the links and shares that this user made, stop working within 5 seconds, until you enable " +
+            "this user again. Sessions, open invitations and links that sign in end for good. Drives stay.",
           { state: "disabled" },
           "Disable",
           `${one.name} is disabled`,

@@ -4,12 +4,14 @@ import { h, show } from "../../core/dom.js";
 import { counted, exactly, size } from "../../core/format.js";
 import { icon } from "../../core/icons.js";
 import { signal, untracked } from "../../core/signal.js";
+import { soon } from "../../core/soon.js";
 import { menuButton } from "../../ui/menu-button.js";
 import { fail } from "../../ui/toast.js";
 import { download } from "../download/download.js";
 import { driveNamed } from "../drives/drives.js";
 import { address, factsOf, forDevelopers } from "./facts.js";
 import { preview } from "../preview/preview.js";
+import { follow } from "../listing/changes.js";
 import { folderAround, folderOf } from "../listing/names.js";
 import { isForeign } from "../drives/received.js";
 import { stays } from "../drives/retention.js";
@@ -34,6 +36,15 @@ const KINDS = {
   file: "other file",
 };
 
+/** Entries that lists show already, while the peers do not know them yet. `done` never rejects.
+ * @type {Set<{bucket: string, keys: Set<string>, done: Promise<unknown>}>} */
+const arrivals = new Set();
+follow((bucket, { come = [] }, work) => {
+  const forget = () => void arrivals.delete(arrival);
+  const arrival = { bucket, keys: new Set(come.map((one) => one.key)), done: work.then(forget, forget) };
+  arrivals.add(arrival);
+});
+
 /** @param {string} name @param {import("../../core/dom.js").Child} value */
 const fact = (name, value) => h("div", {}, h("dt", {}, name), h("dd", {}, value));
 
@@ -56,9 +67,21 @@ const buttons = (bucket, entry, share, more = "") =>
     more,
   );
 
-/** @param {Here} here @param {Entry} entry @param {{open: () => void, share: () => void, more: () => import("../../ui/menu.js").Item[]}} acts */
-export function details(here, entry, { open, share, more }) {
+/** @param {Here} here @param {Entry} entry @param {{open: () => void, share: () => void, more: () => import("../../ui/menu.js").Item[]}} acts
+ * @returns {import("../../core/dom.js").Child | import("../../core/dom.js").Child[]} */
+export function details(here, entry, acts) {
   const { bucket } = here;
+  const { open, share, more } = acts;
+  const arrival = [...arrivals].find((one) => one.bucket === bucket && one.keys.has(entry.key));
+  if (arrival) {
+    const waiting = h(
+      "div",
+      {},
+      h("h2", { class: "title" }, entry.name),
+      h("p", { class: "soft" }, "On its way here…"),
+    );
+    return soon(() => arrival.done.then(() => () => details(here, entry, acts)), fail, waiting);
+  }
   const shows = !entry.folder && entry.shown && entry.size > 0;
   const of_picture = signal("");
   const top = [

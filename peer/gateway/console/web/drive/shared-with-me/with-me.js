@@ -43,7 +43,14 @@ async function replace(share) {
 
 /** @param {Received} share */
 async function remove(share) {
-  const text = h("p", {}, `You can no longer open it, unless ${share.user} shares it again. No file is deleted.`);
+  const key = share.key ?? share.prefix ?? "";
+  const covers = (/** @type {Received} */ one) =>
+    one.prefix === undefined ? one.key === key : key.startsWith(one.prefix);
+  const other = received.value.find((one) => one.id !== share.id && one.bucket === share.bucket && covers(one));
+  const outcome = other
+    ? `You can still open it, through ${other.user}'s share of “${nameOfShare(other)}”.`
+    : `You can no longer open it, unless ${share.user} shares it again.`;
+  const text = h("p", {}, `${outcome} No file is deleted.`);
   const end = () => ask(`/v1/shares/${share.id}`, { method: "DELETE" }).finally(loadReceived);
   await dialog(`Remove “${nameOfShare(share)}”?`, [text], end, { does: "Remove" });
 }

@@ -5,13 +5,13 @@ import { counted, listed } from "../../core/format.js";
 import { icon } from "../../core/icons.js";
 import { to } from "../../core/route.js";
 import { signal } from "../../core/signal.js";
-import { ask, query } from "../../link/api.js";
+import { ask } from "../../link/api.js";
 import { dialog } from "../../ui/dialog.js";
 import { PLAIN } from "../../ui/fields.js";
 import { say } from "../../ui/say.js";
-import { fail } from "../../ui/toast.js";
+import { toast } from "../../ui/toast.js";
 import { driveNamed } from "../drives/drives.js";
-import { opens, recipient, targetOf } from "./reach.js";
+import { keptAccess, opens, recipient, targetOf } from "./reach.js";
 import { linksInto, loadOwn, nameAt, noted, reload, revoke } from "./shared.js";
 import { suggestions } from "./suggestions.js";
 
@@ -36,33 +36,44 @@ function rightChoice(bucket, edit, label, chosen) {
   );
 }
 
-/** @param {Link} share */
+/** Resolves to a warning if the recipient still has the access that was taken from this share.
+ * @param {Link} share @param {boolean} edit Whether only the right to edit was taken. */
+const stillHas = (share, edit) =>
+  reload(share.bucket).then(
+    (working) => keptAccess(share, working, (one) => nameAt(one.bucket, targetOf(one)), edit),
+    (error) => `That is saved, but whether another share gives the same access is not known. ${error.message}`,
+  );
+
+/** Ends a share. Resolves to a warning, or "". @param {Link} share */
 async function takeBack(share) {
   await revoke(share);
-  // An earlier peer answers as if the share had ended, but refuses this request.
-  /** @type {{shares: Link[]}} */
-  const { shares } = await ask(`/v1/shares${query({ people: "true", bucket: share.bucket })}`);
-  if (shares.some((one) => one.id === share.id)) {
-    throw new Error(`This is still shared with ${whoOf(share)}. Try again.`);
-  }
   noted(share, null);
-  say(`No longer shared with ${whoOf(share)}`);
+  const warning = await stillHas(share, false);
+  if (!warning) say(`No longer shared with ${whoOf(share)}`);
+  return warning;
 }
 
-/** The controls of a share. Only its maker can change it. @param {Link} share @param {(error: Error) => void} failed */
-export function shareControls(share, failed) {
+/** @param {string} warning */
+const warnByToast = (warning) => void (warning && toast(warning, { error: true }));
+
+/** The controls of a working share. Only its maker can change it.
+ * @param {Link} share @param {(warning: string) => void} warn Called after each action, with "" if all is as it seems. */
+export function shareControls(share, warn = warnByToast) {
   const who = whoOf(share);
   const change = (/** @type {boolean} */ edit) =>
     ask(`/v1/shares/${share.id}`, { method: "PATCH", json: { edit } })
-      .then((now) => noted(share, now), (error) => {
+      .then(async (now) => {
+        noted(share, now);
+        warn(edit ? "" : await stillHas(share, true));
+      }, (error) => {
         /** @type {HTMLSelectElement} */ (right).value = share.edit ? "edit" : "view";
-        failed(error);
+        warn(error.message);
       });
   const right = share.user
     ? h("span", { class: "soft" }, `Can ${share.edit ? "edit" : "view"}, by ${share.user}`)
     : rightChoice(share.bucket, Boolean(share.edit), `What ${who} can do`, change);
   const name = `Stop sharing with ${who}`;
-  const onclick = () => void takeBack(share).catch(failed);
+  const onclick = () => void takeBack(share).then(warn, (error) => warn(error.message));
   return [
     right,
     h("button", { type: "button", class: "bare only-icon", title: name, "aria-label": name, onclick }, icon("close")),
@@ -70,8 +81,8 @@ export function shareControls(share, failed) {
 }
 
 /** Who has a file or folder, also through a folder above.
- * @param {string} bucket @param {string} key @param {(error: Error) => void} failed */
-function holders(bucket, key, failed) {
+ * @param {string} bucket @param {string} key @param {(warning: string) => void} warn */
+function holders(bucket, key, warn) {
   const row = (/** @type {Link} */ one) =>
     h(
       "li",
@@ -79,7 +90,7 @@ function holders(bucket, key, failed) {
       icon(one.to?.group ? "people" : "person"),
       h("span", { class: "who" }, whoOf(one)),
       targetOf(one) === key
-        ? shareControls(one, failed)
+        ? shareControls(one, warn)
         : h("span", { class: "soft" }, `Can ${one.edit ? "edit" : "view"} all of “${nameAt(bucket, targetOf(one))}”`),
     );
   return show(
@@ -205,7 +216,7 @@ export async function shareWithPeople(bucket, entry, links, all = [entry]) {
       h("p", { class: "wrong", role: "alert", hidden: () => !wrong.value }, () => wrong.value),
       several
         ? h("p", {}, () => commonHolders(bucket, all))
-        : holders(bucket, entry.key, (error) => input.isConnected ? (wrong.value = error.message) : fail(error)),
+        : holders(bucket, entry.key, (warning) => input.isConnected ? (wrong.value = warning) : warnByToast(warning)),
       links,
     ],
     add,

@@ -4,7 +4,7 @@ import { user as me } from "../../link/api.js";
 
 /** @typedef {{user?: string, group?: string}} Recipient */
 /** A link as the API describes it, or with `to` a share with people. That of another `user` has no `url`.
- * @typedef {{id: string, url: string, user?: string, to?: Recipient, edit?: boolean, files_gone?: boolean, bucket: string, key?: string, prefix?: string, version?: string | null, expires: string | null, password: boolean, downloads: number | null, used: number | null, receive?: number, received?: number}} Link */
+ * @typedef {{id: string, url: string, user?: string, to?: Recipient, edit?: boolean, files_gone?: boolean, other_tenant?: boolean, bucket: string, key?: string, prefix?: string, version?: string | null, expires: string | null, password: boolean, downloads: number | null, used: number | null, receive?: number, received?: number}} Link */
 
 const PRIVATE = /^(10\.|192\.168\.|169\.254\.|172\.(1[6-9]|2\d|3[01])\.|\[f[cde])/;
 
@@ -44,6 +44,23 @@ export const opens = (link, key) =>
 export function recipient({ user, group = "" }) {
   const [tenant, name] = group.split("/");
   return user ?? `the group ${tenant === me.value?.tenant ? name : group}`;
+}
+
+/** Says through which other share the recipient of `share` can still view its files, or with `edit` change them; "" if
+ * there is none. Only operators can see who is in a group.
+ * @param {Link} share @param {Link[]} working The shares in its drive. @param {(link: Link) => string} nameOf */
+export function keptAccess(share, working, nameOf, edit = false) {
+  const who = recipient(share.to ?? {});
+  const others = working
+    .filter((one) => one.to && one.id !== share.id && opens(one, targetOf(share)) && (one.edit || !edit))
+    .sort((a, b) => Number(b.edit) - Number(a.edit));
+  const kept = others.find((one) => recipient(one.to ?? {}) === who) ??
+    others.find((one) => share.to?.user && one.to?.group);
+  if (!kept) return "";
+  const holder = recipient(kept.to ?? {});
+  const subject = holder === who ? who.replace(/^the /, "The ") : `If ${who} is in ${holder}, ${who}`;
+  const whose = kept.user ? `${kept.user}'s` : "your";
+  return `${subject} can still ${kept.edit ? "edit" : "view"} this, through ${whose} share of “${nameOf(kept)}”.`;
 }
 
 /** The subject of a sentence on who sees something. @param {Link} link @param {string} name Of what is shared, in quotes. */

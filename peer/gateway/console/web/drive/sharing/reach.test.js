@@ -1,7 +1,7 @@
 import { same } from "../../core/same.test.js";
 
 Object.defineProperty(globalThis, "location", { value: new URL("http://127.0.0.1:1"), configurable: true });
-const { reachOf, whyEnded } = await import("./reach.js");
+const { keptAccess, reachOf, whyEnded } = await import("./reach.js");
 
 Deno.test("a link's host tells whether it works only on this computer or in the local network", () => {
   same(reachOf("http://127.0.0.1:7401/s/x"), "on this computer");
@@ -18,4 +18,19 @@ Deno.test("a link has ended once it has expired or its downloads are used up", (
   same(whyEnded({ ...link, expires: "2026-01-01T00:00:00Z" }, Date.parse("2026-01-02")), "expired");
   same(whyEnded({ ...link, downloads: 2, used: 1 }), "");
   same(whyEnded({ ...link, downloads: 2, used: 2 }), "used up");
+});
+
+Deno.test("the end of a share leaves the access that other shares give", () => {
+  const link = { url: "", bucket: "", password: false, expires: null, downloads: null, used: null, edit: false };
+  const share = { ...link, id: "1", prefix: "a/b/", to: { user: "bob" } };
+  const kept = (/** @type {object} */ other, edit = false) =>
+    keptAccess(share, [share, { ...share, id: "2", prefix: "a/", ...other }], (one) => one.prefix ?? "", edit);
+  same(kept({ edit: true }), "bob can still edit this, through your share of “a/”.");
+  same(kept({ prefix: "a/b/", user: "eve" }), "bob can still view this, through eve's share of “a/b/”.");
+  same(
+    kept({ to: { group: "t/kids" } }),
+    "If bob is in the group t/kids, bob can still view this, through your share of “a/”.",
+  );
+  for (const other of [{ prefix: "a/b/c/" }, { to: { user: "eve" } }, { to: undefined }]) same(kept(other), "");
+  same(kept({}, true), "");
 });

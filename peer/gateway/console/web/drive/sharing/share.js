@@ -58,6 +58,7 @@ function endOf(expires) {
 /** The limits of a link, in words. @param {Link} link */
 function limits(link) {
   const ended = whyEnded(link);
+  if (link.other_tenant) return "you and its drive are no longer in the same tenant";
   if (ended === "files gone") return "its files were deleted or moved";
   if (ended === "expired") return `expired ${when(Date.parse(/** @type {string} */ (link.expires)))}`;
   return [
@@ -79,7 +80,7 @@ async function copy(link) {
   toast("Link copied");
 }
 
-/** The buttons for a link. @param {Link} link */
+/** The buttons for a link, or for a share that has ended. @param {Link} link */
 function acts(link) {
   if (link.user) return [];
   const ended = whyEnded(link);
@@ -96,7 +97,7 @@ function acts(link) {
     );
   return [
     ended ? "" : button("copy", "Copy link", () => copy(link)),
-    ended && ended !== "expired" ? "" : button("edit", "Change", () => change(link)),
+    link.to || (ended && ended !== "expired") ? "" : button("edit", "Change", () => change(link)),
     button("close", ended ? "Remove" : "Stop sharing", () => stop(link)),
   ];
 }
@@ -359,7 +360,7 @@ export function links() {
       ),
       h("span", { class: "soft where" }, path ? joined([drive, ...folders]) : ""),
       h("span", { class: "limits" }, label(one), one.to ? withWhom(one) : `Link: ${limits(one)}`),
-      h("span", { class: "acts" }, ...(one.to ? shareControls(one, fail) : acts(one))),
+      h("span", { class: "acts" }, ...(one.to && !whyEnded(one) ? shareControls(one) : acts(one))),
     );
   };
   return show(h("section", { class: "table-page all-links" }), () => {
