@@ -73,6 +73,13 @@ def write(folder: Path, *names: str) -> list[Path]:
     return [folder / name for name in names]
 
 
+def store_as_the_page(owner: Owner, prefix: str, *files: Path) -> None:
+    """Store files with their times, as an upload does that is interrupted before it notes them."""
+    for file in files:
+        time = f"{file.stat().st_mtime_ns // 1_000_000 / 1000:.3f}"
+        owner.store(prefix + file.name, body=file.read_bytes(), x_atoll_meta_mtime=time)
+
+
 def upload_folder(page: Page, folder: Path) -> None:
     """Choose a folder in a dialog, which gives the page no handle."""
     page.get_by_role("button", name="Upload", exact=True).first.click()
@@ -173,7 +180,7 @@ def test_every_interrupted_upload_is_offered_whole(page: Page, ann: Owner, tmp_p
     upload(page, *loose)
     until(page, "Uploading 11 files", ".tray")
     assert page.evaluate(KEPT, ann.name) == 4  # reading waits until all rows are written
-    ann.store("Photos/1.jpg", body=b"1.jpg")
+    store_as_the_page(ann, "Photos/", photos / "1.jpg")
     page.reload()
     expect(page.locator(".tray .name")).to_have_text(["6 files", "Photos", "note.txt"])
 
@@ -181,7 +188,7 @@ def test_every_interrupted_upload_is_offered_whole(page: Page, ann: Owner, tmp_p
     until(page, "That is “other”. Choose “Photos”.", ".toasts")
     choose_again(page, "6 files", loose[:2])
     until(page, "Choose all 6 files", ".toasts")
-    for name, files, stored in (("Photos", photos, 2), ("6 files", loose, 6), ("note.txt", note, 1)):
+    for name, files, stored in (("Photos", photos, 3), ("6 files", loose, 6), ("note.txt", note, 1)):
         choose_again(page, name, files)
         expect(page.locator(".tray h2").first).to_have_text(f"{stored} file{'s' * (stored > 1)} stored")
     assert len(keys(ann)) == len(FILES) + 11
@@ -196,14 +203,14 @@ def test_an_upload_that_is_interrupted_twice_is_still_offered_whole(
     upload(page, *loose)
     until(page, "Uploading 8 files", ".tray")
     assert page.evaluate(KEPT, ann.name) == 1
-    ann.store("6.txt", "7.txt", body=b"n.txt")
+    store_as_the_page(ann, "", *loose[6:])
     page.reload()
     page.evaluate(HOLD_UPLOADS)
     choose_again(page, "8 files", loose)
     until(page, "Uploading 6 files", ".tray")
     assert page.evaluate(KEPT, ann.name) == 1
     page.reload()
-    assert "8 files in all" in until(page, "files in all")
+    until(page, "2 of 8 files stored", ".tray")
     choose_again(page, "8 files", loose[2:])
     until(page, "Choose all 8 files", ".toasts")
 

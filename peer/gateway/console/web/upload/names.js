@@ -1,6 +1,6 @@
 /** Finds out which names exist already, with as few pages of the listing as possible. */
 
-/** @typedef {{key: string, size: number, modified: string, changed?: string, stored?: string}} Found */
+/** @typedef {{key: string, size: number, etag?: string, modified: string, changed?: string, stored?: string}} Found */
 /** `next`: the key behind which the next page begins; null on the last page.
  * @typedef {{objects: Found[], next: string | null}} Page */
 

@@ -6,12 +6,12 @@ import { isForeign } from "../drive/drives/received.js";
 import { random } from "../core/random.js";
 import { effect, signal, untracked } from "../core/signal.js";
 import { credentials, renewPass, uploading, user } from "../link/api.js";
-import { forget, keep } from "../link/kept.js";
+import { forget, keep, noteStored } from "../link/kept.js";
 import { writes } from "../link/writes.js";
 import { handlesOf } from "./pick.js";
 import { LARGE } from "./sizes.js";
 
-/** @typedef {import("./pick.js").Picked} Picked */
+/** @typedef {import("./plan.js").Planned} Planned */
 /** @template T @typedef {import("../core/signal.js").Signal<T>} Signal */
 /** `ended`: nothing more is sent, though some files may not be stored.
  * @typedef {"runs" | "paused" | "ended" | "stopped"} State */
@@ -23,11 +23,10 @@ import { LARGE } from "./sizes.js";
  * @property {string} loose For several loose files a random id, because their row's name is only their number; else "".
  * @property {string} bucket
  * @property {string} prefix
- * @property {boolean} replace
- * @property {Map<string, Picked>} files Those that are not stored yet, by path.
- * @property {number} total How many files it has. Empty folders are sent, too, but never counted.
- * @property {number} whole Its files, and those that were stored before it was interrupted.
- * @property {number} bytes Of all files.
+ * @property {Planned[]} plan
+ * @property {Map<string, Planned>} files Those that are not stored yet, by path.
+ * @property {number} total Its files, with those stored before an interruption. Empty folders are sent, too, but never counted.
+ * @property {number} bytes Of the files that waited when the row began.
  * @property {Signal<State>} state
  * @property {Signal<number>} sent Bytes.
  * @property {Signal<number>} stored Files.
@@ -54,10 +53,6 @@ export const checking = signal(0);
 export const rate = signal(0);
 /** Called for each file that is stored. @type {Set<(bucket: string, key: string, file: File | null) => void>} */
 export const stored = new Set();
-
-/** Bytes that have arrived of unfinished files, by `idOf`. The cluster's usage already includes them.
- * @type {Map<string, number>} */
-export const arrived = new Map();
 
 /** Called when a row has ended. @type {Set<(row: Row) => void>} */
 export const ended = new Set();
@@ -138,11 +133,13 @@ function progress(row, news) {
   const taken = news.taken.filter((path) => row.files.get(path)?.file || !row.files.delete(path));
   if (taken.length) row.taken.value = [...row.taken.value, ...taken];
   if (news.failed.length) row.failed.value = [...row.failed.value, ...news.failed];
-  row.stored.value += news.stored.filter((path) => row.files.get(path)?.file).length;
-  for (const path of news.stored) {
-    const file = row.files.get(path)?.file ?? null;
-    row.files.delete(path);
-    for (const tell of stored) tell(row.bucket, row.prefix + path, file);
+  const arrived = news.stored.flatMap((path) => row.files.get(path) ?? []);
+  if (arrived.length) noteStored(idOf(row), arrived);
+  row.stored.value += arrived.filter(isFile).length;
+  for (const one of arrived) {
+    one.state = "stored";
+    row.files.delete(one.path);
+    for (const tell of stored) tell(row.bucket, row.prefix + one.path, one.file);
   }
   measure();
   row.full = news.full;
@@ -153,10 +150,8 @@ function progress(row, news) {
 function end(row, why) {
   if (row.state.value !== "stopped") row.state.value = "ended";
   row.why.value = why;
-  if (!row.files.size || (!row.folder && row.bytes <= LARGE)) {
-    forget(idOf(row));
-    arrived.delete(idOf(row));
-  } else if (!row.folder) arrived.set(idOf(row), row.sent.value);
+  const isRepeated = rows.value.some((other) => isBusy(other) && idOf(other) === idOf(row)); // the record is the other's
+  if (!isRepeated && (!row.files.size || (!row.folder && row.bytes <= LARGE))) forget(idOf(row));
   if (!busy()) measured = [];
   for (const tell of ended) tell(row);
 }
@@ -172,72 +167,58 @@ function measure() {
 
 // --- rows
 
-/** Divides files into rows: one for each folder and each large file. More than five small files share a row.
- * @param {Picked[]} picked @param {number} whole
- * @returns {{name: string, folder: boolean, loose?: string, files: Picked[]}[]} */
-function rowsOf(picked, whole) {
-  /** @type {Map<string, Picked[]>} */
-  const folders = new Map();
-  const loose = [];
-  for (const one of picked) {
-    const end = one.path.indexOf("/");
-    if (end < 0) loose.push(one);
-    else {
-      const name = one.path.slice(0, end);
-      const known = folders.get(name);
-      if (known) known.push(one);
-      else folders.set(name, [one]);
-    }
-  }
-  const small = loose.filter((one) => (one.file?.size ?? 0) <= LARGE);
-  const alone = small.length > ALONE_MOST ? loose.filter((one) => !small.includes(one)) : loose;
+/** @param {Planned} one */
+const isFile = (one) => !one.path.endsWith("/");
+/** @param {Planned} one */
+const waits = (one) => one.state === "waits";
+
+/** Divides a plan into rows: one for each folder and each large file. More than five small files share a row.
+ * @param {Planned[]} plan @param {string} [loose] That of the row which the plan continues: its files stay together.
+ * @returns {{name: string, folder: boolean, loose: string, plan: Planned[]}[]} */
+function rowsOf(plan, loose) {
+  if (loose) return [{ name: `${plan.length.toLocaleString()} files`, folder: true, loose, plan }];
+  const folders = Map.groupBy(plan, ({ path }) => path.slice(0, path.indexOf("/") + 1));
+  const files = folders.get("")?.filter(waits) ?? [];
+  folders.delete("");
+  const small = files.filter((one) => one.bytes <= LARGE);
+  const together = small.length > ALONE_MOST;
+  const alone = together ? files.filter((one) => one.bytes > LARGE) : files;
   return [
-    ...[...folders].map(([name, files]) => ({ name, folder: true, files })),
-    ...alone.map((one) => ({ name: one.path, folder: false, files: [one] })),
-    ...(small.length > ALONE_MOST
-      ? [{
-        name: `${Math.max(small.length, whole).toLocaleString()} files`,
-        folder: true,
-        loose: random(4),
-        files: small,
-      }]
-      : []),
+    ...[...folders].map(([path, plan]) => ({ name: path.slice(0, -1), folder: true, loose: "", plan })),
+    ...alone.map((one) => ({ name: one.path, folder: false, loose: "", plan: [one] })),
+    ...(together ? rowsOf(small, random(4)) : []),
   ];
 }
 
-/** The key of a row in what the browser keeps (`link/kept.js`).
- * @param {{bucket: string, prefix: string, name: string, folder: boolean, loose: string}} row */
-export const idOf = ({ bucket, prefix, name, folder, loose }) =>
-  `${bucket}/${prefix}${name}${folder ? "/" : ""}${loose}`;
+/** The key of a row's record (`link/kept.js`). It names the user, as several may upload to one folder from this browser.
+ * @param {{bucket: string, prefix: string, name: string, folder?: boolean, loose?: string}} row */
+export const idOf = ({ bucket, prefix, name, folder, loose = "" }) =>
+  `${owner}:${bucket}/${prefix}${name}${folder ? "/" : ""}${loose}`;
 
-/** Adds rows for these files, and begins to send them. If no upload is running, first removes the rows that ended
- * without a problem.
- * @param {string} bucket @param {string} prefix @param {Picked[]} picked @param {boolean} replace Whether files that are there may be replaced. @param {string} [note]
- * @param {number} [whole] How many files the upload had that these continue. */
-export function add(bucket, prefix, picked, replace, note = "", whole = 0) {
+/** Adds rows for a plan, and begins to send it. If no upload is running, first removes the rows that ended without a
+ * problem. Returns the ids of the new records.
+ * @param {string} bucket @param {string} prefix @param {Planned[]} plan @param {{note?: string, loose?: string}} [how] */
+export function add(bucket, prefix, plan, { note = "", loose } = {}) {
   writes.any = true; // the worker sends its own requests
   if (!busy()) {
     moved.value = "";
     rows.value = rows.value.filter((row) => row.taken.value.length || row.failed.value.length || row.why.value);
   }
-  for (const { name, folder, loose = "", files } of rowsOf(picked, whole)) {
-    const total = files.filter((one) => one.file).length;
+  return rowsOf(plan, loose).filter((part) => part.plan.some(waits)).map((part) => {
+    const files = part.plan.filter(waits);
+    const before = part.plan.filter((one) => one.state === "stored" && isFile(one)).length;
     /** @type {Row} */
     const row = {
+      ...part,
       id: next++,
-      name,
-      folder,
-      loose,
       bucket,
       prefix,
-      replace,
       files: new Map(files.map((one) => [one.path, one])),
-      total,
-      whole: folder ? Math.max(total, whole) : total,
-      bytes: files.reduce((sum, one) => sum + (one.file?.size ?? 0), 0),
+      total: before + files.filter(isFile).length,
+      bytes: files.reduce((sum, one) => sum + one.bytes, 0),
       state: signal(/** @type {State} */ ("runs")),
       sent: signal(0),
-      stored: signal(0),
+      stored: signal(before),
       taken: signal(/** @type {string[]} */ ([])),
       failed: signal(/** @type {{path: string, why: string, changed: boolean}[]} */ ([])),
       why: signal(""),
@@ -245,29 +226,33 @@ export function add(bucket, prefix, picked, replace, note = "", whole = 0) {
     };
     rows.value = [...rows.value, row];
     begin(row, files);
-  }
+    return idOf(row);
+  });
 }
 
-/** Gives a row to the worker, 2,000 files at a time, so that the page does not freeze. The browser keeps the row
- * until it has ended, as the cluster knows nothing of files that were not begun.
- * @param {Row} row @param {Picked[]} files */
+/** Writes a row's record. Then gives the row to the worker, 2,000 files at a time, so that the page does not freeze.
+ * @param {Row} row @param {Planned[]} files */
 async function begin(row, files) {
-  const { id, name, folder, loose, bucket, prefix, replace, whole } = row;
-  const handles = handlesOf(files);
-  const file = folder ? undefined : { bytes: row.bytes, modified: files[0]?.file?.lastModified ?? 0 };
-  keep({ id: idOf(row), user: owner, name, folder, loose, bucket, prefix, replace, files: whole, file, handles });
+  const { id, name, folder, loose, bucket, prefix, total } = row;
+  const steps = row.plan.map(({ source, path, bytes, modified, state, over }) => (
+    { source, path, bytes, modified, state, over }
+  ));
+  const handles = handlesOf(row.plan.filter((one) => one.file || waits(one)));
+  const file = folder ? undefined : { bytes: row.bytes, modified: files[0]?.modified ?? 0 };
+  await keep({ id: idOf(row), user: owner, name, folder, loose, bucket, prefix, files: total, file, steps, handles });
   const hand = uploadWorker();
   hand.postMessage(credentials());
-  for (let at = 0; at < files.length; at += AT_ONCE) {
-    const some = files.slice(at, at + AT_ONCE).map(({ path, file }) => ({
+  for (let at = 0; at < files.length && isBusy(row); at += AT_ONCE) {
+    const some = files.slice(at, at + AT_ONCE).map(({ path, file, replace }) => ({
       path,
       file,
+      replace,
       type: file ? typeOf(file) : "application/octet-stream",
     }));
     hand.postMessage({ row: id, files: some });
     if (files.length > AT_ONCE) await new Promise((go) => setTimeout(go));
   }
-  hand.postMessage({ row: id, begin: { bucket, prefix, replace, foreign: isForeign(bucket) } });
+  if (isBusy(row)) hand.postMessage({ row: id, begin: { bucket, prefix, foreign: isForeign(bucket) } });
 }
 
 /** Pauses rows, or lets them go on. @param {boolean} yes @param {Row[]} [some] */

@@ -25,6 +25,9 @@ export function roomIn(usage, bucket, waiting) {
 
 /** @template T @typedef {{name: string, folder: boolean, files: T[], bytes: number}} Group */
 
+/** The room that a file still needs. @param {{file: File | null, arrived?: number}} one */
+export const needed = ({ file, arrived = 0 }) => (file?.size ?? 0) - arrived;
+
 /** Groups files by the first name of their paths. If all are in one folder, groups them by the names inside it.
  * @template {{path: string, file: File | null}} T @param {T[]} files @returns {Group<T>[]} */
 export function groups(files) {
@@ -37,7 +40,7 @@ export function groups(files) {
       const name = end < 0 ? one.path.slice(skip) : one.path.slice(skip, end + 1);
       const group = found.get(name) ?? { name, folder: end >= 0, files: [], bytes: 0 };
       group.files.push(one);
-      group.bytes += one.file?.size ?? 0;
+      group.bytes += needed(one);
       found.set(name, group);
     }
     const [only, second] = found.values();

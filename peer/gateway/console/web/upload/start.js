@@ -5,8 +5,9 @@ import { h } from "../core/dom.js";
 import { count, counted, listed, size, when } from "../core/format.js";
 import { go } from "../core/route.js";
 import { signal } from "../core/signal.js";
-import { beside, clash } from "../drive/move-copy-delete/clash.js";
+import { beside, choose, clash } from "../drive/move-copy-delete/clash.js";
 import { beforeStoring } from "../drive/sharing/following.js";
+import { described } from "../drive/listing/described.js";
 import { folderAround } from "../drive/listing/names.js";
 import { isForeign } from "../drive/drives/received.js";
 import { ask, at, Problem, query } from "../link/api.js";
@@ -14,14 +15,19 @@ import { forget } from "../link/kept.js";
 import { dialog } from "../ui/dialog.js";
 import { toStorage } from "../ui/to-storage.js";
 import { fail, toast } from "../ui/toast.js";
-import { existing, isUnchanged, respelled } from "./names.js";
+import { abort, arrivedOf, begun } from "./begun.js";
+import { existing, respelled } from "./names.js";
 import { again as read, chosen, handlesOf, preparation, renamed } from "./pick.js";
-import { add, arrived, changedIn, checking, drop, ended, idOf, underWay } from "./queue.js";
-import { fitting, groups, roomIn } from "./room.js";
+import { prepare, seemsSame, sourceOf, timeOf, waits } from "./plan.js";
+import { add, changedIn, checking, drop, ended, idOf, isBusy, rows, underWay } from "./queue.js";
+import { fitting, groups, needed, roomIn } from "./room.js";
+import { LARGE } from "./sizes.js";
 import { explain } from "./unshared.js";
 
 /** @typedef {import("./pick.js").Picked} Picked */
 /** @typedef {import("./names.js").Found} Found */
+/** @typedef {import("./plan.js").Planned} Planned */
+/** The upload that another one continues. @typedef {{id: string, loose: string, steps?: import("./plan.js").Step[]}} Earlier */
 
 const SHOWN = 100;
 const KEY_BYTES = 1_024;
@@ -42,47 +48,40 @@ function withoutSystemFiles(picked) {
   return { kept, omitted: omitted.map(({ path }) => path.slice(folderAround(path).length).replace(/^\._.*/s, "._*")) };
 }
 
-/** Asks about names that exist and quotas that are too small, then adds the files to the uploads. Resolves before they
- * are sent. `resumed`: these files continue an earlier upload, so those that are stored already are left out.
- * `follows`: the id of an earlier row whose place this upload takes. The browser forgets that row, unless the user cancels.
- * `whole`: how many files that row had. After another interruption, the user must choose all of them again.
- * @param {string} bucket @param {string} prefix @param {Picked[]} picked @param {{resumed?: boolean, replace?: boolean, note?: string, follows?: string, whole?: number}} [how] */
-export async function upload(bucket, prefix, picked, how = {}) {
-  const { resumed = false, note = "", follows, whole } = how;
-  let { replace = false } = how;
+/** Asks what is to be asked, then adds the files to the uploads. Resolves before they are sent. The new record takes the
+ * place of the `earlier` one, unless the user cancels.
+ * @param {string} bucket @param {string} prefix @param {Picked[]} picked @param {{earlier?: Earlier, note?: string}} [how] */
+export async function upload(bucket, prefix, picked, { earlier, note } = {}) {
   const { kept, omitted } = withoutSystemFiles(picked);
   checkNames(prefix, kept);
   if (!kept.length) return;
-  const [{ spelled, there }, usage] = await lookAround(bucket, prefix, kept);
-  const found = (/** @type {Picked} */ one) => there.get(prefix + one.path);
-  // A folder that exists needs no question: leave it out.
-  let wanted = spelled.filter((one) => one.file || !found(one));
-  if (resumed) wanted = wanted.filter((one) => !isSame(one, found(one)));
-  if (resumed && !wanted.length) toast("All of it is stored already");
-  if (wanted.some(found) && !replace) {
-    const same = wanted.filter(found).every((one) => isSame(one, found(one)));
-    const total = wanted.length;
-    // "Replace" is for the files that differ. Only if none does, the user may want the others sent again.
-    if (!same) wanted = wanted.filter((one) => !(found(one)?.changed && isSame(one, found(one))));
-    const pairs = wanted.filter(found).map((one) => ({ one, old: /** @type {Found} */ (found(one)) }));
-    const names = pairs.map(({ one }) => one.path);
-    const table = compared(pairs, same, total - wanted.length);
-    const way = await clash(names, filesIn(wanted), bucket, { more: table, first: same ? "skip" : "replace" });
-    if (!way) return;
-    replace = way === "replace";
-    if (way === "skip") wanted = wanted.filter((one) => !found(one));
-    else if (way === "both") wanted = wanted.map((one) => (found(one) ? renamed(one, beside(one.path)) : one));
-  }
-  if (usage && wanted.length && !isForeign(bucket)) { // there the owner's quota counts
-    const room = roomIn(usage, bucket, underWay(bucket));
-    for (const one of wanted) room.bytes += arrived.get(`${bucket}/${prefix}${one.path}`) ?? 0;
-    wanted = await fit(wanted, room);
-    if (!wanted.length) return;
-  }
-  const keys = wanted.map((one) => prefix + one.path);
+  const record = earlier && (earlier.steps ?? []);
+  const hasParts = kept.some(({ file }) => file && file.size > LARGE) || record?.some((step) => step.bytes > LARGE);
+  const prepared = await prepare(kept, record, {
+    look: (files) => lookAround(bucket, prefix, files),
+    isGone: (folder) => isGone(bucket, prefix + folder),
+    begun: async (paths) => (hasParts ? begunAmong(bucket, prefix, paths).catch(() => []) : []),
+    askGone: (folder) => askGone(prefix + folder),
+    askClash: (clashes, { files, unchanged }) => {
+      const same = clashes.every(seemsSame);
+      const names = clashes.map(({ one }) => one.path);
+      return clash(names, files, bucket, {
+        more: compared(clashes, same, unchanged),
+        first: same ? "skip" : "replace",
+      });
+    },
+    fit,
+    beside,
+  });
+  if (!prepared) return;
+  const { plan, stale } = prepared;
+  const keys = plan.filter(waits).map((one) => prefix + one.path);
   if (keys.length && !(await beforeStoring(bucket, keys, "upload", { bucket, prefix }))) return;
-  if (follows) forget(follows);
-  if (wanted.length) add(bucket, prefix, wanted, replace, note, whole);
+  await Promise.allSettled(stale.map(abort)); // what remains is listed as unfinished
+  for (const row of rows.value) if (idOf(row) === earlier?.id && !isBusy(row)) drop(row);
+  const ids = keys.length ? add(bucket, prefix, plan, { note, loose: earlier?.loose }) : [];
+  if (earlier && !ids.includes(earlier.id)) await forget(earlier.id);
+  if (earlier && !keys.length) toast("Nothing is left to send");
   if (omitted.length) {
     toast(`Left out ${counted(omitted.length, "system file")}: ${listed([...new Set(omitted)].sort())}`);
   }
@@ -91,7 +90,31 @@ export async function upload(bucket, prefix, picked, how = {}) {
 /** @param {Picked[]} picked */
 const filesIn = (picked) => picked.filter((one) => one.file).length;
 
-/** Asks for the usage, and for what is stored under the names of these files; `spelled` has the files under those names.
+/** Whether a folder is known to have nothing in it. @param {string} bucket @param {string} folder */
+async function isGone(bucket, folder) {
+  if (!folder) return false;
+  const page = await ask(at(bucket, "objects") + query({ prefix: folder, limit: 1 })).catch(() => null);
+  return page?.objects.length === 0 && !page.next;
+}
+
+/** @param {string} folder */
+function askGone(folder) {
+  const name = folder.slice(0, -1);
+  const text = "It was renamed, moved or deleted since this upload began. " +
+    "To complete that folder instead, cancel, and first give it its old name and place.";
+  const ways = { all: "Make the folder again, with all files", rest: "Make it again, with only the missing files" };
+  return choose(`The folder “${name}” is gone`, h("p", {}, text), ways, "all");
+}
+
+/** The unfinished uploads in parts that have one of these paths.
+ * @param {string} bucket @param {string} prefix @param {Set<string>} paths */
+async function begunAmong(bucket, prefix, paths) {
+  const pathOf = (/** @type {{key: string}} */ { key }) => key.slice(prefix.length);
+  const found = await begun((one) => one.bucket === bucket && one.key.startsWith(prefix) && paths.has(pathOf(one)));
+  return Promise.all(found.map(async (one) => ({ ...one, path: pathOf(one), arrived: await arrivedOf(one) })));
+}
+
+/** Asks for the room, and for what is stored under the names of these files; `spelled` has the files under those names.
  * If the cluster cannot answer, or a policy refuses, nothing is found.
  * The upload then waits in the list, and the peers refuse what would
  * replace a file or exceed a quota.
@@ -111,32 +134,27 @@ async function lookAround(bucket, prefix, picked) {
     const other = await respelled(picked.map((one) => one.path), among);
     const spelled = picked.map((one) => (other.has(one.path) ? renamed(one, other.get(one.path) ?? "") : one));
     const keys = spelled.map((one) => prefix + one.path);
-    return { spelled, there: await existing(keys, (after, limit) => page({ prefix, after, limit })) };
+    const found = await existing(keys, (after, limit) => page({ prefix, after, limit }));
+    return { spelled, there: new Map([...found].map(([key, one]) => [key.slice(prefix.length), one])) };
   };
-  const unknown = (/** @type {unknown} */ error) => {
+  const unknown = async (/** @type {unknown} */ error) => {
     if (!(error instanceof Problem) || ![0, 403, 503].includes(error.status)) throw error;
-    return { spelled: picked, there: /** @type {Map<string, Found>} */ (new Map()) };
+    /** @type {Map<string, Found>} */
+    const there = new Map();
+    // The share of a single file allows no listing.
+    const only = error.status === 403 && picked.length === 1 ? picked[0] : undefined;
+    if (only) await described(bucket, prefix + only.path).then((found) => there.set(only.path, found), () => {});
+    return { spelled: picked, there };
   };
   const looking = Promise.all([stored().catch(unknown), ask("/v1/usage", until).catch(() => null)]);
   const shown = new Promise((end) => setTimeout(end, QUIET_MS));
   const files = (await Promise.race([looking, shown])) ? 0 : filesIn(picked);
   checking.value += files;
-  const found = await looking.finally(() => (checking.value -= files));
+  const [found, usage] = await looking.finally(() => (checking.value -= files));
   until.signal.throwIfAborted();
-  return found;
+  // In a drive of another, the owner's quota counts.
+  return { ...found, room: usage && !isForeign(bucket) ? roomIn(usage, bucket, underWay(bucket)) : null };
 }
-
-/** Whether the stored object seems to be this file. Without a time of its own, it must have been stored after the file's
- * last change.
- * @param {Picked} one @param {Found | undefined} there */
-function isSame({ file }, there) {
-  if (!there || !file) return there !== undefined;
-  if (there.changed) return isUnchanged(file, there);
-  return file.size === there.size && file.lastModified <= timeOf(there);
-}
-
-/** @param {Found} there */
-const timeOf = (there) => Date.parse(there.changed ?? there.stored ?? there.modified);
 
 /** Throws if a name is longer than the cluster takes. @param {string} prefix @param {Picked[]} picked */
 function checkNames(prefix, picked) {
@@ -149,7 +167,7 @@ function checkNames(prefix, picked) {
 }
 
 /** A table with the size and time of the existing and the new file of each name.
- * @param {{one: Picked, old: Found}[]} pairs @param {boolean} same @param {number} unchanged How many other files are left out. */
+ * @param {import("./plan.js").Clash[]} pairs @param {boolean} same @param {number} unchanged How many other files are left out. */
 function compared(pairs, same, unchanged) {
   const cell = (/** @type {number} */ bytes, /** @type {number} */ at) => h("td", {}, size(bytes), h("br"), when(at));
   pairs.sort((a, b) => a.one.path.localeCompare(b.one.path, undefined, { numeric: true }));
@@ -179,10 +197,10 @@ function compared(pairs, same, unchanged) {
   );
 }
 
-/** The files to send: all of them if there is room, otherwise those that the user chooses.
- * @param {Picked[]} wanted @param {import("./room.js").Room} room @returns {Promise<Picked[]>} */
+/** The files to send: all of them if there is room, otherwise those that the user chooses, or undefined.
+ * @param {Planned[]} wanted @param {import("./room.js").Room} room @returns {Promise<Planned[] | undefined>} */
 async function fit(wanted, room) {
-  const bytes = wanted.reduce((sum, one) => sum + (one.file?.size ?? 0), 0);
+  const bytes = wanted.reduce((sum, one) => sum + needed(one), 0);
   if (bytes <= room.bytes && wanted.length <= room.files) return wanted;
   const few = bytes <= room.bytes;
   const told = few
@@ -197,7 +215,7 @@ async function fit(wanted, room) {
     const title = all.length === 1 ? `“${all[0]?.name}” does not fit` : "None of these files fits";
     const words = [h("p", {}, told), h("p", { class: "soft" }, `${counts} An operator can give you more room.`)];
     if (await dialog(title, words, () => true, { does: "Free up space" })) go("~storage");
-    return [];
+    return;
   }
   const sum = () => [...chosen.value].reduce((total, one) => total + one.bytes, 0);
   const number = () => [...chosen.value].reduce((total, one) => total + one.files.length, 0);
@@ -233,7 +251,7 @@ async function fit(wanted, room) {
     () => true,
     { does: "Upload these", ready: () => chosen.value.size > 0 && fits() },
   );
-  return going ? [...chosen.value].flatMap((one) => one.files) : [];
+  return going ? [...chosen.value].flatMap((one) => one.files) : undefined;
 }
 
 /** Sends the files of a row that are not stored. Asks about names that exist by now. Files that have changed are read
@@ -241,19 +259,20 @@ async function fit(wanted, room) {
  * stay in the upload, which then shows them as not stored.
  * @param {import("./queue.js").Row} row @param {string} [note] */
 export async function again(row, note = "") {
-  let left = [...row.files.values()];
+  /** @type {Picked[]} */
+  let picked = row.plan.filter((one) => one.file || waits(one));
   const changed = changedIn(row);
   if (changed.length) {
     const handles = handlesOf(changed);
     const fresh = handles.length ? (await read(handles)).picked : await chosen(row.folder && !row.loose);
     if (!handles.length && !fresh.length) return;
     const byPath = new Map(fresh.map((one) => [one.path, one]));
-    const anew = (/** @type {Picked} */ one) => byPath.get(one.source ?? one.path);
-    if (!handles.length && !left.some(anew)) throw new Error(`That is not “${row.name}”. Choose it again.`);
-    left = left.map((one) => ({ ...one, ...anew(one), path: one.path }));
+    const anew = (/** @type {Picked} */ one) => row.files.has(one.path) ? byPath.get(sourceOf(one)) : undefined;
+    if (!handles.length && !picked.some(anew)) throw new Error(`That is not “${row.name}”. Choose it again.`);
+    picked = picked.map((one) => ({ ...one, ...anew(one), path: one.path }));
   }
   drop(row);
-  await upload(row.bucket, row.prefix, left, { replace: row.replace, note, follows: idOf(row), whole: row.whole });
+  await upload(row.bucket, row.prefix, picked, { note, earlier: { id: idOf(row), loose: row.loose, steps: row.plan } });
 }
 
 ended.add(explain);

@@ -21,6 +21,8 @@ const SHOWN = 50;
 
 /** @param {Row} row */
 const left = (row) => row.taken.value.length + row.failed.value.length + (row.why.value ? 1 : 0);
+/** @param {number} stored @param {number} total */
+const storedOf = (stored, total) => `${count(stored)} of ${counted(total, "file")} stored`;
 const busy = () => rows.value.filter(isBusy);
 
 // A list that tells only of success is closed when the user leaves the files for a page such as Storage.
@@ -44,9 +46,11 @@ function heading() {
   if (checking.value && !now.length) return `Preparing ${counted(checking.value, "file")}`;
   if (!rows.value.length) return "Unfinished uploads";
   if (!now.length) {
-    const missing = rows.value.filter(left).reduce((sum, row) => sum + waiting(row), 0);
+    const missing = rows.value.reduce((sum, row) => sum + waiting(row), 0);
     const stored = rows.value.reduce((sum, row) => sum + row.stored.value, 0);
     if (rows.value.some(left)) return missing ? `${counted(missing, "file")} not stored` : "Empty folders not stored";
+    if (missing) return storedOf(stored, stored + missing);
+    if (rows.value.some((row) => row.files.size)) return "Empty folders not stored";
     return rows.value.some((row) => row.total) ? `${counted(stored, "file")} stored` : "Empty folders stored";
   }
   const files = now.reduce((sum, row) => sum + waiting(row), 0);
@@ -66,7 +70,7 @@ function figures(row) {
       : `${size(row.sent.value)} of ${size(row.bytes)}`;
   }
   if (row.state.value === "stopped") return "stopped";
-  if (row.folder) return `${counted(done, "file")} stored`;
+  if (row.folder) return waiting(row) ? storedOf(done, row.total) : `${counted(done, "file")} stored`;
   return done ? size(row.bytes) : "not stored";
 }
 
@@ -98,7 +102,8 @@ const mustChoose = (row) => changedIn(row).some((one) => !one.handle);
 /** Notes on a row, and a button for what can be done. @param {Row} row */
 function notes(row) {
   const [taken, failed, why] = [row.taken.value, row.failed.value, row.why.value];
-  const act = (/** @type {string} */ does) => h("button", { onclick: () => void again(row).catch(fail) }, does);
+  const act = (/** @type {string} */ does) =>
+    h("button", { onclick: () => void again(row).catch(fail).finally(reload) }, does);
   return [
     row.note.value ? h("p", { class: "soft" }, row.note.value) : "",
     why ? h("p", { class: "wrong" }, why) : "",
@@ -155,6 +160,13 @@ function line(row) {
 }
 
 /** @param {Unfinished} one */
+function figuresOf({ folder, steps, files, arrived, bytes }) {
+  if (!folder) return `${size(arrived.value)} of ${size(bytes)}`;
+  const stored = steps?.filter((step) => step.state === "stored" && !step.path.endsWith("/")).length;
+  return stored ? storedOf(stored, files) : `${counted(files, "file")} in all`;
+}
+
+/** @param {Unfinished} one */
 function lineOf(one) {
   const end = () =>
     dialog(
@@ -168,11 +180,7 @@ function lineOf(one) {
     { class: "upload" },
     h("span", { class: "of" }, icon(one.folder ? "folder" : "file")),
     h("span", { class: "name", title: one.name }, one.name),
-    h(
-      "span",
-      { class: "soft" },
-      () => one.folder ? `${counted(one.files, "file")} in all` : `${size(one.arrived.value)} of ${size(one.bytes)}`,
-    ),
+    h("span", { class: "soft" }, () => figuresOf(one)),
     h("span", { class: "acts" }, small(`Remove the upload of ${one.name}`, "close", end)),
     h(
       "div",

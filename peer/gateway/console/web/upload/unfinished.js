@@ -5,21 +5,21 @@ import { h } from "../core/dom.js";
 import { effect, signal, untracked } from "../core/signal.js";
 import { counted, size, when } from "../core/format.js";
 import { beside, choose } from "../drive/move-copy-delete/clash.js";
-import { ask, at, query, request, user } from "../link/api.js";
-import { forget, kept } from "../link/kept.js";
+import { ask, at, query, user } from "../link/api.js";
+import { forget, keep, kept } from "../link/kept.js";
 import { toast } from "../ui/toast.js";
+import { abort, arrivedOf, begun } from "./begun.js";
 import { isUnchanged } from "./names.js";
 import { again as read, chosen, renamed } from "./pick.js";
-import { arrived, ended, idOf, isBusy, rows } from "./queue.js";
+import { waits } from "./plan.js";
+import { ended, idOf, isBusy, rows } from "./queue.js";
 import { upload } from "./start.js";
 
-/** `upload`: the id of a file's upload in parts, "" if there is none, as for a folder. `handles`: empty if the
- * files have to be chosen again.
- * @typedef {{id: string, name: string, folder: boolean, loose: string, bucket: string, prefix: string, replace: boolean, upload: string, bytes: number, modified: number, files: number, arrived: import("../core/signal.js").Signal<number>, handles: any[]}} Unfinished */
+/** `parts`: a single file's upload in parts. `handles`: empty if the files have to be chosen again. `steps`: absent if
+ * another browser or an earlier page began it.
+ * @typedef {{id: string, name: string, folder: boolean, loose: string, bucket: string, prefix: string, steps?: import("./plan.js").Step[], parts?: import("./begun.js").InParts, bytes: number, modified: number, files: number, arrived: import("../core/signal.js").Signal<number>, handles: any[]}} Unfinished */
 
 const LATER_MS = 1_500;
-const MAX_BEGUN = 20;
-const MARK = /^(\d+)-(\d+)-\d+$/;
 
 export const unfinished = signal(/** @type {Unfinished[]} */ ([]));
 
@@ -40,16 +40,18 @@ export async function reload() {
   if (!name) return;
   const over = rows.value.filter((row) => !isBusy(row)); // the others may end while the answers are on their way
   try {
-    const [there, entries] = await Promise.all([begun(), kept(name)]);
+    const [inParts, entries] = await Promise.all([begun(), records(name)]);
+    if (user.value?.name !== name) return;
+    const there = inParts.map(ofParts);
     const folders = [...entries.values()].filter((one) => one.folder).map(ofKept);
     const files = there
       .filter((one) => !folders.some((folder) => one.id.startsWith(folder.id)))
-      .map((one) => ({ ...one, handles: entries.get(one.id)?.handles ?? [] }));
+      .map((one) => ({ ...one, handles: entries.get(one.id)?.handles ?? [], steps: entries.get(one.id)?.steps }));
     const running = new Set(rows.value.filter((row) => isBusy(row) || !over.includes(row)).map(idOf));
     const waiting = [...entries.values()].filter((one) => one.file && !there.some(({ id }) => id === one.id));
     unfinished.value = [...folders, ...files, ...waiting.map(ofKept)].filter((one) => !running.has(one.id));
     for (const one of unfinished.value) {
-      if (one.upload) await count(one);
+      if (one.parts) one.arrived.value = await arrivedOf(one.parts);
       else if (!one.folder && await isStored(one)) await remove(one);
     }
   } catch {
@@ -57,8 +59,24 @@ export async function reload() {
   }
 }
 
+/** The user's records, by id. Those of earlier pages get an id with the user's name. @param {string} name */
+async function records(name) {
+  const entries = await kept(name);
+  for (const one of [...entries.values()]) {
+    const id = idOf(one);
+    if (id === one.id || user.value?.name !== name) continue;
+    if (!entries.has(id)) {
+      entries.set(id, { ...one, id });
+      await keep({ ...one, id });
+    }
+    entries.delete(one.id);
+    await forget(one.id);
+  }
+  return entries;
+}
+
 /** @param {import("../link/kept.js").Kept} one @returns {Unfinished} */
-const ofKept = (one) => ({ ...one, upload: "", bytes: 0, modified: 0, ...one.file, arrived: signal(0) });
+const ofKept = (one) => ({ ...one, bytes: 0, modified: 0, ...one.file, arrived: signal(0) });
 
 /** Whether a file has arrived after all: as the page closed, or from another browser. @param {Unfinished} one */
 async function isStored({ bucket, prefix, name, bytes, modified }) {
@@ -67,50 +85,12 @@ async function isStored({ bucket, prefix, name, bytes, modified }) {
   return first?.key === prefix + name && isUnchanged({ size: bytes, lastModified: modified }, first);
 }
 
-/** Unfinished uploads in parts that the console has begun, in this browser or another.
- * @returns {Promise<Unfinished[]>} */
-async function begun() {
-  const found = [];
-  /** @type {Record<string, string> | null} */
-  let next = {};
-  while (next && found.length < MAX_BEGUN) {
-    const page = await ask(`/v1/uploads${query(next)}`);
-    for (const { bucket, key, upload, metadata } of page.uploads) {
-      const [, bytes, modified] = MARK.exec(metadata["console-file"] ?? "") ?? [];
-      if (!bytes) continue; // begun by another program
-      const end = key.lastIndexOf("/") + 1;
-      const place = { bucket, prefix: key.slice(0, end), name: key.slice(end), folder: false, loose: "" };
-      found.push({
-        ...place,
-        id: idOf(place),
-        upload,
-        replace: metadata["console-replace"] === "yes",
-        bytes: Number(bytes),
-        modified: Number(modified),
-        files: 1,
-        arrived: signal(0),
-        handles: [],
-      });
-    }
-    next = page.next;
-  }
-  return found;
-}
-
-/** @param {Unfinished} one */
-const path = (one) => at(one.bucket, "uploads", one.prefix + one.name);
-
-/** Learns how many bytes have arrived. @param {Unfinished} one */
-async function count(one) {
-  let after = 0;
-  let bytes = 0;
-  do {
-    const page = await ask(path(one) + query({ upload: one.upload, after }));
-    for (const part of page.parts) bytes += part.size;
-    after = page.next ?? 0;
-  } while (after);
-  one.arrived.value = bytes;
-  arrived.set(one.id, bytes);
+/** @param {import("./begun.js").InParts} parts @returns {Unfinished} */
+function ofParts(parts) {
+  const { bucket, key, bytes, modified } = parts;
+  const end = key.lastIndexOf("/") + 1;
+  const place = { bucket, prefix: key.slice(0, end), name: key.slice(end), folder: false, loose: "" };
+  return { ...place, id: idOf(place), parts, bytes, modified, files: 1, arrived: signal(0), handles: [] };
 }
 
 /** @param {{id: string}} one */
@@ -118,27 +98,36 @@ const without = ({ id }) => {
   unfinished.value = unfinished.value.filter((each) => each.id !== id);
 };
 
-/** Reads the files of an upload by its handles, and tells the user which are gone. If they cannot be read, throws, and
- * the list offers to choose them instead.
+/** Reads the files of an upload by its handles. If they cannot be read, throws, and the list offers to choose them instead.
  * @param {Unfinished} one */
-async function reread(one) {
-  const { picked, gone } = await read(one.handles).catch((error) => {
+const reread = (one) =>
+  read(one.handles).catch((error) => {
     unfinished.value = unfinished.value.map((each) => (each === one ? { ...one, handles: [] } : each));
     throw error;
   });
-  if (gone.length) {
-    const what = gone.length > 1 ? `and ${counted(gone.length - 1, "more file")} are` : "is";
-    toast(`“${gone[0]}” ${what} gone, and cannot be uploaded.`, { error: true });
-  }
-  return picked;
+
+/** The files that an upload has yet to send, and that are not among these; undefined if it has no steps.
+ * @param {Unfinished} one @param {import("./pick.js").Picked[]} picked */
+function lacking({ steps }, picked) {
+  const paths = new Set(picked.map((one) => one.path));
+  const files = steps?.filter((step) => waits(step) && !step.path.endsWith("/"));
+  return files?.map((step) => step.source).filter((path) => !paths.has(path));
 }
 
-/** Throws unless the user has chosen the whole folder, or all loose files, again: the rest would be forgotten.
+/** @param {string[]} gone */
+function tellGone(gone) {
+  if (!gone.length) return;
+  const what = gone.length > 1 ? `and ${counted(gone.length - 1, "more file")} are` : "is";
+  toast(`“${gone[0]}” ${what} gone, and cannot be uploaded.`, { error: true });
+}
+
+/** Throws unless the user has chosen the folder, or all missing loose files, again: the rest would be forgotten.
  * @param {Unfinished} one @param {import("./pick.js").Picked[]} picked */
-function checkChoice({ name, loose, files }, picked) {
+function checkChoice(one, picked) {
+  const { name, loose, files } = one;
   const [folder = ""] = picked[0]?.path.split("/") ?? [];
   if (!loose && folder.normalize() !== name.normalize()) throw new Error(`That is “${folder}”. Choose “${name}”.`);
-  if (loose && picked.length < files) {
+  if (loose && (lacking(one, picked)?.length ?? files - picked.length) > 0) {
     throw new Error(`Choose all ${counted(files, "file")}. Those that are stored are not sent again.`);
   }
 }
@@ -147,30 +136,37 @@ function checkChoice({ name, loose, files }, picked) {
  * chosen.
  * @param {Unfinished} one */
 export async function resume(one) {
-  const picked = one.handles.length ? await reread(one) : await chosen(one.folder && !one.loose);
+  const { picked, gone } = one.handles.length
+    ? await reread(one)
+    : { picked: await chosen(one.folder && !one.loose), gone: [] };
   const [first] = picked;
-  if (!first) return;
+  if (!first) return tellGone(gone);
   if (one.folder) {
     if (!one.handles.length) checkChoice(one, picked);
-    without(one);
-    const how = { resumed: true, replace: one.replace, follows: one.id, whole: one.files };
-    return upload(one.bucket, one.prefix, picked, how).finally(reload); // the user may cancel
+    tellGone(lacking(one, picked) ?? gone);
+    // Files that were chosen together with these loose ones may have been skipped, or have rows of their own.
+    const sources = one.loose && one.steps && new Set(one.steps.map((step) => step.source));
+    return follow(one, sources ? picked.filter(({ path }) => sources.has(path)) : picked);
   }
+  const source = one.steps?.[0]?.source ?? one.name;
   const file = /** @type {File} */ (first.file);
   const same = file.size === one.bytes && file.lastModified === one.modified;
-  if (!same && !one.handles.length && file.name !== one.name) {
+  if (!same && !one.handles.length && file.name !== source) {
     throw new Error(
-      `That is “${file.name}”. Choose “${one.name}”, ${size(one.bytes)}, changed ${when(one.modified)}.`,
+      `That is “${file.name}”. Choose “${source}”, ${size(one.bytes)}, changed ${when(one.modified)}.`,
     );
   }
   const way = same ? "replace" : await another(one, file);
   if (!way) return;
   if (way === "both") return upload(one.bucket, one.prefix, [renamed(first, beside(one.name))]);
   if (!same) await remove(one);
-  without(one);
-  await upload(one.bucket, one.prefix, [renamed(first, one.name)], { replace: one.replace, follows: one.id }).finally(
-    reload,
-  );
+  await follow(one, [{ ...first, path: one.name, source }]);
+}
+
+/** @param {Unfinished} earlier @param {import("./pick.js").Picked[]} picked */
+function follow(earlier, picked) {
+  without(earlier);
+  return upload(earlier.bucket, earlier.prefix, picked, { earlier }).finally(reload); // the user may cancel
 }
 
 /** Asks what to do if the chosen file differs from the one that was begun. @param {Unfinished} one @param {File} file */
@@ -195,7 +191,6 @@ function another(one, file) {
 /** Deletes an unfinished upload and the parts that have arrived. @param {Unfinished} one */
 export async function remove(one) {
   await forget(one.id);
-  arrived.delete(one.id);
-  if (one.upload) await request(path(one) + query({ upload: one.upload }), { method: "DELETE" });
+  if (one.parts) await abort(one.parts);
   without(one);
 }

@@ -13,7 +13,7 @@ import { Busy, Gate, Locked, Peers, Refused, Silent, Slots, watch } from "./peer
 
 /** @typedef {import("./batch.js").Entry} Entry */
 /** `foreign`: the drive is another's. Its unfinished uploads would take the owner's room, and the user sees them nowhere.
- * @typedef {{bucket: string, prefix: string, replace: boolean, foreign: boolean}} Target */
+ * @typedef {{bucket: string, prefix: string, foreign: boolean}} Target */
 /** `stored`, `taken` and `failed` have only the files that are new since the last message. `ended`: the error, "" if
  * there was none; undefined while the row is being sent.
  * @typedef {{row: number, sent: number, stored: string[], taken: string[], failed: {path: string, why: string, changed: boolean}[], anew: boolean, ended?: string, full?: boolean, stopped?: boolean}} Progress */
@@ -27,7 +27,6 @@ const SLOTS = 3;
 const ROWS_AT_ONCE = 3;
 const SUMMED_BYTES = 4 * 2 ** 20;
 const FILE = "x-atoll-meta-console-file";
-const REPLACE = "x-atoll-meta-console-replace";
 const GONE = "The file has changed since it was chosen, or is gone.";
 
 let bearer = "";
@@ -133,11 +132,13 @@ const digest = (sha256) => (sha256 ? { "content-digest": `sha-256=:${sha256}:` }
  * @param {File | null} file @param {string} md5 @returns {Record<string, string>} */
 const described = (file, md5) => (file ? { mtime: (file.lastModified / 1000).toFixed(3), md5chksum: md5 } : {});
 
+/** @param {Entry | undefined} entry @returns {Record<string, string>} */
+const conditionOf = (entry) => (entry?.replace ? {} : { "if-none-match": "*" });
+
 /** The requests that store files of one row.
  * @param {Target} target @param {Map<Entry, string>} begun Gets the address of each upload in parts. @param {AbortSignal} stop @returns {import("./batch.js").Carrier} */
-function carrier({ bucket, prefix, replace }, begun, stop) {
+function carrier({ bucket, prefix }, begun, stop) {
   const base = `/v1/buckets/${encodeURIComponent(bucket)}`;
-  const condition = /** @type {Record<string, string>} */ (replace ? {} : { "if-none-match": "*" });
   return {
     async read(entry) {
       const bytes = entry.file ? await bytesOf(entry.file) : new Uint8Array();
@@ -161,7 +162,7 @@ function carrier({ bucket, prefix, replace }, begun, stop) {
       const headers = {
         "content-type": `multipart/form-data; boundary=${border}`,
         "x-atoll-operation": operation,
-        ...condition,
+        ...conditionOf(files[0]?.entry),
       };
       try {
         const told = await send("POST", url, new Blob([...fields, `--${border}--\r\n`]), headers, sent, end);
@@ -172,14 +173,14 @@ function carrier({ bucket, prefix, replace }, begun, stop) {
       }
     },
 
-    parts: (entry) => inParts(base, prefix + entry.path, entry, condition, begun, stop),
+    parts: (entry) => inParts(base, prefix + entry.path, entry, begun, stop),
   };
 }
 
 /** The requests that send one file in parts. Its size, time and part size are stored with the upload, so that the same
  * file is recognised.
- * @param {string} base @param {string} key @param {Entry} entry @param {Record<string, string>} condition @param {Map<Entry, string>} begun @param {AbortSignal} stop @returns {import("./engine.js").Transport} */
-function inParts(base, key, entry, condition, begun, stop) {
+ * @param {string} base @param {string} key @param {Entry} entry @param {Map<Entry, string>} begun @param {AbortSignal} stop @returns {import("./engine.js").Transport} */
+function inParts(base, key, entry, begun, stop) {
   const file = /** @type {File} */ (entry.file);
   const path = `${base}/uploads/${encodeURIComponent(key)}`;
   const part = partSize(file.size);
@@ -209,11 +210,7 @@ function inParts(base, key, entry, condition, begun, stop) {
         if (!anew) return { id: one.upload, parts };
         await ask(origin, "DELETE", `${path}?upload=${one.upload}`, stop);
       }
-      const headers = {
-        "content-type": entry.type,
-        [FILE]: mark,
-        [REPLACE]: condition["if-none-match"] ? "no" : "yes",
-      };
+      const headers = { "content-type": entry.type, [FILE]: mark };
       const { upload } = await ask(origin, "POST", path, stop, { headers });
       return { id: upload, parts: [] };
     },
@@ -229,7 +226,7 @@ function inParts(base, key, entry, condition, begun, stop) {
     complete: (origin, id, md5) =>
       ask(origin, "POST", `${path}?upload=${id}`, stop, {
         json: { metadata: described(file, md5) },
-        headers: condition,
+        headers: conditionOf(entry),
       }),
 
     async md5(gate, end) {

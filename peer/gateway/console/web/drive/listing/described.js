@@ -3,7 +3,7 @@
 import { ask, at, query } from "../../link/api.js";
 
 /** @typedef {Record<string, string>} Pairs */
-/** @typedef {{etag: string, version: string, modified: string, headers: Pairs, metadata: Pairs, tags: Pairs, checksums: Pairs, encrypted: boolean, needs_key?: boolean, retention: {mode: string, until: string} | null, legal_hold: boolean, withheld: string[]}} Described */
+/** @typedef {{key: string, size: number, etag: string, version: string, modified: string, headers: Pairs, metadata: Pairs, tags: Pairs, checksums: Pairs, encrypted: boolean, needs_key?: boolean, retention: {mode: string, until: string} | null, legal_hold: boolean, withheld: string[]}} Described */
 
 /** The requests under way: the preview of a file and its details ask at the same moment.
  * @type {Map<string, Promise<Described>>} */

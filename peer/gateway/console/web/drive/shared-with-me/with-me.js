@@ -8,6 +8,7 @@ import { ask } from "../../link/api.js";
 import { dialog } from "../../ui/dialog.js";
 import { fail } from "../../ui/toast.js";
 import { chosen, renamed } from "../../upload/pick.js";
+import { planned } from "../../upload/plan.js";
 import { add } from "../../upload/queue.js";
 import { described } from "../listing/described.js";
 import { download } from "../download/download.js";
@@ -38,7 +39,7 @@ async function replace(share) {
   const name = nameOfShare(share);
   const text = h("p", {}, `“${picked.path}” takes its place. ${share.user} keeps the old version.`);
   if (!(await dialog(`Replace “${name}”?`, [text], () => true, { does: "Replace" }))) return;
-  add(share.bucket, folderAround(share.key ?? ""), [renamed(picked, name)], true);
+  add(share.bucket, folderAround(share.key ?? ""), [{ ...planned(renamed(picked, name)), replace: true }]);
 }
 
 /** @param {Received} share */

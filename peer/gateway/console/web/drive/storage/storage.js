@@ -7,7 +7,7 @@ import { place, to } from "../../core/route.js";
 import { untracked } from "../../core/signal.js";
 import { ask, at, peersNow, Problem, query, request } from "../../link/api.js";
 import { forget } from "../../link/kept.js";
-import { isBusy, rows } from "../../upload/queue.js";
+import { idOf, isBusy, rows } from "../../upload/queue.js";
 import { reload } from "../../upload/unfinished.js";
 import { each } from "../move-copy-delete/carry.js";
 import { follow } from "../listing/changes.js";
@@ -89,7 +89,7 @@ function abort(what, uploads) {
       removal.goOn();
       try {
         await request(pathOf(one), { method: "DELETE" });
-        await forget(`${one.drive.name}/${one.key}`);
+        await forget(idOf({ bucket: one.drive.name, prefix: "", name: one.key }));
         removal.count(one.bytes);
       } catch (error) {
         if (error instanceof Problem && [403, 409].includes(error.status)) removal.refuse(one.key, error.message);
