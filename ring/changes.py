@@ -323,13 +323,13 @@ def reverses(change: Callable[[Epoch], Epoch], base: Epoch) -> bool:
     """Whether `base` is joint, and `change` asks for exactly the members and replicas that an abort would restore."""
     if base.previous is None:
         return False
-    after = completed(base)
     try:
-        wanted = change(after)
+        wanted = change(completed(base))
     except ChangeRefused:
         return False
     before = (base.previous_members, base.previous.replicas)
-    return wanted is not after and (wanted.members, wanted.replicas) == before
+    # A step towards balance keeps both, and so has no reverse.
+    return (wanted.members, wanted.replicas) == before != (base.members, base.replicas)
 
 
 def redone_without_drain(base: Epoch, ids: Collection[str]) -> Epoch | None:

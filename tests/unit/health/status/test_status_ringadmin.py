@@ -545,3 +545,21 @@ def test_undrain_of_one_peer_keeps_the_rest_of_the_change(other_lives: bool) -> 
         await until(lambda: healed.members(a, b, c, d) == [{a.id, b.id, c.id, d.id}] * 4)
 
     simulate(scenario, 5)
+
+
+def test_the_present_number_of_replicas_does_not_abort_a_step_towards_balance() -> None:
+    """Goal: such a step keeps members and replicas, so no request is its reverse."""
+
+    async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer, d: Peer) -> None:
+        admin, _ = admin_of(a)
+        await a.put(b"value")
+        before = a.replica.epoch
+        moved = revised(before, d.id, capacity=before.members[0].weight // 10)
+        step = replace(moved, members=before.members, wanted_replicas=3)
+        joint = await a.replica.change_ring(lambda base: step if base == before else base)
+        assert joint.kind == "joint"
+        error = await error_of(admin.set_replicas(3, plan=False))
+        assert isinstance(error, RingRefused) and error.code == "ChangeUnderWay"
+        assert a.replica.epoch == joint
+
+    simulate(scenario, 4)
