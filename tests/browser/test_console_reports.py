@@ -10,6 +10,7 @@ from pathlib import Path
 from playwright.sync_api import Browser
 
 from tests.support.backup.drills import backed_up, site, succeed, versioned_store
+from tests.support.cluster.patched import patched
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import page_of, until
 from tests.support.console.steps import PASSWORD, submit_sign_in
@@ -31,7 +32,11 @@ def public(*folders: str) -> dict[str, str]:
 def test_the_audit_log_has_new_values_and_a_backup_says_that_its_target_hangs(
     browser: Browser, tmp_path: Path
 ) -> None:
-    with site(tmp_path / "site") as world, versioned_store(tmp_path) as (store, target):
+    impatient = patched(tmp_path, "from peer.services.backup.leader import driver; driver.HANG_S = 4")
+    with (
+        site(tmp_path / "site", environment=impatient) as world,
+        versioned_store(tmp_path) as (store, target),
+    ):
         rule = {"id": "hush", "filter": {"prefix": "hush/"}, "expire": {"days": 30}}
         cors = {"origins": ["https://app.example"], "methods": ["GET", "PUT"], "headers": ["hush"]}
         grant = {"bucket": "box", "prefix": "hush/", "read": True, "write": False}

@@ -38,6 +38,7 @@ from peer.services.backup.worker import Order, OrderDone, paused_text
 log = logging.getLogger("peer.backup.leader.driver")
 
 LOOK_TIMEOUT_S: Final = 3.0  # the whole status must be ready before a client gives up, after 7 s
+HANG_S: Final = 20.0  # a sleeping disk, also one behind an S3 store or NFS, has spun up by then
 S3_LOOK_INTERVAL_S: Final = 1.0
 
 
@@ -66,7 +67,7 @@ class Leader:
         self._target = target
         self._round_began_us = 0
         self._look: asyncio.Task[None] | None = None
-        self._next_look_s = -math.inf
+        self._look_began_s = -math.inf
         self.changes = changes
         self.claims = ClaimTracker(host.options, stored, reported_us)
         self._schedule = self.claims.schedule
@@ -158,14 +159,18 @@ class Leader:
     async def look_at_target(self) -> None:
         """Check for an exchange or a hang, if the status that a user is asking for would show a valid claim.
 
-        Requests to a target that hangs fail only after minutes, so the look counts as a failure while it is overdue."""
+        Requests to a target that hangs fail only after minutes, so a look counts as a failure after HANG_S."""
         if not self.claims.complete_us or self.failures.current():
             return
-        if self._look is None or (self._look.done() and self._env.now() >= self._next_look_s):
-            self._next_look_s = self._env.now() + (0 if self._target.backup.machine else S3_LOOK_INTERVAL_S)
+        next_look_s = self._look_began_s + (0 if self._target.backup.machine else S3_LOOK_INTERVAL_S)
+        if self._look is None or (self._look.done() and self._env.now() >= next_look_s):
+            self._look_began_s = self._env.now()
             self._look = self._env.spawn(self._check_identity(), "backup identity")
         _, pending = await asyncio.wait([self._look], timeout=LOOK_TIMEOUT_S)
-        if pending:
+        if not pending:
+            return
+        self.monitor.has_seen_target = False
+        if self._env.now() - self._look_began_s >= HANG_S:
             self.failures.record(activity="look", cause="slow", message="the target does not answer")
 
     async def _check_identity(self) -> None:
