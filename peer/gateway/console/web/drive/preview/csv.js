@@ -79,7 +79,7 @@ function fit(text, separator) {
 /** Whether a heading without a comma stands above values whose commas are their own. @param {string[]} lines */
 function isOneColumn([first = "", ...rest]) {
   const whole = (/** @type {string} */ line) => line.length < 100 && WITH_COMMA.some((form) => form.test(line.trim()));
-  return !first.includes(",") && !first.startsWith("# ") && rest.every((line) => !line.includes(",") || whole(line));
+  return /^[^#,][^,]*$/.test(first) && rest.every((line) => !line.includes(",") || whole(line));
 }
 
 /** @param {string} text */
@@ -107,11 +107,13 @@ export function sheetOf(text, cut, chosen) {
 /** The index of the first row below the notes. @param {string[][]} rows */
 function tableStart(rows) {
   const isComment = (/** @type {string[]} */ row) => row[0]?.startsWith("# ");
-  const wide = rows.slice(0, NOTES_MOST).findIndex((row) => !isComment(row) && row.slice(1).some(Boolean));
-  if (wide < 0) return 0;
+  const wide = rows.findIndex((row) => !isComment(row) && row.slice(1).some(Boolean));
+  if (wide < 0 || rows.slice(0, wide).filter(isFilled).length >= NOTES_MOST) return 0;
   // `Name,,` is a title or a heading with unnamed columns. It is a title if it is set apart, or a clear heading follows.
-  const { head, numeric } = tableOf(rows.slice(wide, wide + SAMPLE_ROWS).filter(isFilled));
-  if (head?.some((cell, at) => cell && numeric[at])) return wide;
+  const { head, rows: below, numeric } = tableOf(rows.slice(wide, wide + SAMPLE_ROWS).filter(isFilled));
+  const hasDigit = (cell = "") => /\d/.test(cell);
+  const isCoded = (/** @type {number} */ at) => below.filter((row) => hasDigit(row[at])).length * 2 > below.length;
+  if (head?.some((cell, at) => cell && (numeric[at] || (!hasDigit(cell) && isCoded(at))))) return wide;
   return rows.slice(0, wide).findLastIndex((row) => isComment(row) || row.length === 1 || !isFilled(row)) + 1;
 }
 

@@ -64,3 +64,13 @@ Deno.test("a row with one cell is the heading, unless it is set apart or another
   same(cells("Title,\nname,age\nAnn,7")[0], ["name", "age"]);
   same(cells("\n\nname\nAnn")[0], ["name"]);
 });
+
+Deno.test("a title stands above a heading of dates, and above many empty rows", () => {
+  same(cells("Trips,\nname,day\nAnn,2026-01-02\nBen,2026-02-03")[0], ["name", "day"]);
+  same(cells(`Title,\n${",\n".repeat(30)}name,city\nAnn,Oslo`)[0], ["name", "city"]);
+});
+
+Deno.test("neither a very long heading nor a comment makes a single column", () => {
+  same(sheetOf(`${"sample,".repeat(10_000)}x\n${"1,".repeat(10_000)}1`, false).separator, ",");
+  same(cells("#x and y\n1,2\n3,4"), [null, ["1", "2"], ["3", "4"]]);
+});
