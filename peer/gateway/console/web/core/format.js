@@ -54,9 +54,9 @@ export const time = (at) => seconds.format(new Date(at));
 /** Day and time in full. @param {number} at */
 export const exactly = (at) => full.format(new Date(at));
 
-/** A peer's sentence with local times. Times in names and after options stay. @param {string} text */
+/** A peer's sentence with local times. Times in names, in quotes and after options stay. @param {string} text */
 export const localTimes = (text) =>
   text.replace(
-    /(?<=^| )(?<!--\S+ )\d{4}-\d\d-\d\dT[\d:.]+Z(?=[,;:.)]*( |$))/g,
-    (at) => Date.parse(at) ? exactly(Date.parse(at)) : at,
+    /(?<!\w)(['"`]).*?\1|“.*?”|(?<=^| )(?<!--\S+ )\d{4}-\d\d-\d\dT[\d:.]+Z(?=[,;:.)]*( |$))/g,
+    (at) => /^\d/.test(at) && Date.parse(at) ? exactly(Date.parse(at)) : at,
   );

@@ -34,7 +34,7 @@ export function audit(who, changes) {
       h(
         "span",
         {},
-        localTimes(sentence(one)),
+        one.kind.startsWith("share.") ? sentence(one) : localTimes(sentence(one)), // these have a path, without quotes
         one.network && (one.kind.startsWith("session.") || one.result !== "ok")
           ? h("small", { class: "soft" }, ` from ${one.network}`)
           : "",
