@@ -1,9 +1,9 @@
 /** Links that sign in once, without a password: `#/~in/TICKET`. Browsers do not send the part behind the `#` to servers.
  * The ticket is removed from the address and the history before any peer is asked about it. */
 
-import { go, place } from "../core/route.js";
+import { place } from "../core/route.js";
 import { signal } from "../core/signal.js";
-import { ask, Problem, renewPass, user } from "../link/api.js";
+import { renewPass, user } from "../link/api.js";
 import { toast } from "../ui/toast.js";
 
 /** What the sign-in page shows after a link that did not sign in: the reason, or the challenge whose code is still
@@ -11,7 +11,6 @@ import { toast } from "../ui/toast.js";
  * @type {import("../core/signal.js").Signal<{wrong?: string, refused?: string, challenge?: string, factors?: string[]}>} */
 export const linkResult = signal({});
 
-const VOID = "This link was used already, or is too old. Sign in here, or ask for another one.";
 let ticket = "";
 
 /** Signs in with the link in the address, if there is one, or shows why a provider did not sign in.
@@ -33,22 +32,7 @@ export async function useLink() {
     if (user.value === undefined) await renewPass();
     if (user.value) toast(`${refused} You are still signed in as ${user.value.name}.`, { error: true });
   }
-  if (!ticket) return;
-  try {
-    const { token } = await ask("/v1/auth/link", { method: "POST", json: { link: ticket }, single: true });
-    ticket = "";
-    await renewPass(token);
-    if (user.value?.operator) go("~control");
-  } catch (error) {
-    if (!(error instanceof Problem) || !error.status || error.status === 503) throw error;
-    ticket = "";
-    const wrong = error.code === "CodeExpired" ? VOID : error.message;
-    linkResult.value = error.code === "SecondFactorRequired" ? error.more : { wrong };
-    if (user.value === undefined) await renewPass();
-    if (user.value) {
-      toast(`${wrong ?? "A code is needed."} You are still signed in as ${user.value.name}.`, { error: true });
-    }
-  }
+  if (ticket) await (await import("./link-ticket.js")).signInWith(ticket, () => (ticket = ""));
 }
 
 /** A link may be opened in a page that is already there. */

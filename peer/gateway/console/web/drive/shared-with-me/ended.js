@@ -7,21 +7,10 @@ import { file, go, place, to } from "../../core/route.js";
 import { effect } from "../../core/signal.js";
 import { Problem, refusals, user } from "../../link/api.js";
 import { fail } from "../../ui/toast.js";
-import { openShared } from "../later.js";
-import {
-  formerShareAt,
-  isForeign,
-  loadReceived,
-  mayEdit,
-  noLonger,
-  onlyView,
-  received,
-  shareAt,
-  unread,
-} from "../drives/received.js";
+import { openShared, part } from "../later.js";
+import { formerShareAt, isForeign, loadReceived, noLonger, received, shareAt } from "../drives/received.js";
 
-/** @typedef {import("../drives/received.js").Received} Received */
-
+const reasons = part(() => import("./refusals.js"));
 const EVERY_MS = 10_000;
 /** The ids of the shares that the user could edit at some time. */
 const editable = new Set();
@@ -52,29 +41,13 @@ export function outside(bucket, prefix) {
   );
 }
 
-// The peers tell a former recipient no more than a stranger, so the page finds out why they refuse.
 refusals.explain = async (error, path, json, method) => {
   const bucket = /^\/v1\/buckets\/([^/?]+)/.exec(path)?.[1] ?? json?.bucket;
   if (!isForeign(bucket) || !(error.status === 403 || error.code === "NoSuchBucket")) {
     if (error.code !== "NoSuchBucket" || !path.includes("/objects?")) return error;
     return new Problem(await (await import("../../buckets/others.js")).why(bucket), error.code, error.status);
   }
-  // Without its code, the message gets no link to the user's own storage.
-  if (error.code === "QuotaExceeded") return new Problem("The owner's storage is full.", "", error.status);
-  const before = received.value.filter((one) => one.bucket === bucket);
-  await loadReceived();
-  const now = (/** @type {Received} */ share) => received.value.find((one) => one.id === share.id);
-  const gone = before.find((one) => !now(one));
-  // A poll may have learned of the change while a dialog was open.
-  const prefix = place.value.slice(1).join("/");
-  const here = method !== "GET" && !mayEdit(bucket, prefix) && shareAt(bucket, prefix);
-  const lowered = here && editable.has(here.id) ? here : before.find((one) => one.edit && !now(one)?.edit);
-  const words = gone
-    ? `${noLonger(gone)}.`
-    : lowered
-    ? onlyView(lowered)
-    : error.code === "NoSuchBucket" && (unread.value || "This is no longer shared with you.");
-  return words ? new Problem(words, error.code, error.status, error.more) : error;
+  return await reasons.run((its) => its.explained(error, bucket, method, editable));
 };
 
 poll(() => {
