@@ -19,6 +19,7 @@ from itertools import takewhile
 from typing import Final
 
 from atoll.errors import Conflict, Full, NotFound
+from peer.base.times import SECOND_US
 from peer.identity.accounts.records import CONFIRMED, SHARE_ID, Link, Moving, updated
 from peer.identity.accounts.service import Accounts
 from peer.identity.accounts.sweep import Rule
@@ -38,6 +39,8 @@ SAMPLE_SIZE: Final = 1000
 """A folder is recognised by this many of its first objects."""
 MAX_MARKED: Final = 100
 """So many of a file's newest versions get its id."""
+AUDIT_DELAY_US: Final = 60 * SECOND_US
+"""A link's own row in the audit log is written at the end of the request that makes it."""
 _IMPLIED_MARKER: Final = ObjectPut(
     Attributes("application/octet-stream", more=fields.IMPLIED.into(None, True)),
     size=0,
@@ -202,9 +205,9 @@ class ShareIds:
             return True
         for folder, marker in markers.items():
             marked_us = math.inf if marker is None or marker.is_marker else marker.modified_us
-            if (
-                marked_us > link.created_us
-                and await accounts.audit.first_shared_us(link.bucket, folder) < marked_us
+            if marked_us > link.created_us and (
+                not await accounts.audit.reaches_back_to(link.created_us + AUDIT_DELAY_US)
+                or await accounts.audit.first_shared_us(link.bucket, folder) < marked_us
             ):
                 return True
         return False

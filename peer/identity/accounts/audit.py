@@ -107,17 +107,25 @@ class Audit:
                 break
         return Page(hits, begin)
 
+    async def reaches_back_to(self, time_us: int) -> bool:
+        """False if the rows of that time have expired, or the cluster was restored from a backup since."""
+        oldest = await self._table.all(b"", 1)
+        return bool(oldest) and oldest[0].time_us <= time_us
+
     async def first_shared_us(self, bucket: str, folder: bytes) -> float:
-        """When a folder was first shared; infinite if never. It is asked only about the time before an upgrade, so a peer
-        reads the log once."""
+        """When a folder was first shared; infinite if never. A peer reads the log once, so it may miss later shares. Only
+        those of 0.36 matter."""
         async with self._scanning:
             if self._shared_folders is None:
                 first_us: dict[str, int] = {}
                 async for row in self._table.each():
-                    if row.kind.startswith("share.") and row.result == OK and row.about.endswith("/"):
+                    may_be_folder = row.about.endswith("/") or len(row.about) == MAX_CHARACTERS
+                    if row.kind.startswith("share.") and row.result == OK and may_be_folder:
                         first_us.setdefault(row.about, row.time_us)
                 self._shared_folders = first_us
-        return self._shared_folders.get(f"{bucket}/{folder.decode(errors='replace')}", math.inf)
+        return self._shared_folders.get(
+            f"{bucket}/{folder.decode(errors='replace')}"[:MAX_CHARACTERS], math.inf
+        )
 
 
 def _redacted(reader: Caller, row: Audited) -> Audited:

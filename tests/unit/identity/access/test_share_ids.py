@@ -157,7 +157,7 @@ def test_a_link_of_0_36_opens_only_a_file_that_is_surely_its_own(
         assert box.opens(link) == box.opens(folder, "e/a") == b"saved"
 
 
-@pytest.mark.parametrize("folder_is", ["still shared", "unshared", "shared anew"])
+@pytest.mark.parametrize("folder_is", ["still shared", "unshared", "shared anew", "not in the log"])
 @pytest.mark.parametrize("is_end_recorded", [False, True])
 def test_a_link_of_0_36_stays_ended_although_its_folder_has_lost_its_marker(box, is_end_recorded, folder_is):
     def store(content: bytes) -> None:
@@ -178,6 +178,10 @@ def test_a_link_of_0_36_stays_ended_although_its_folder_has_lost_its_marker(box,
     if folder_is != "still shared":
         box.run(box.accounts.links.revoke(box.ann.id, folder.rpartition("/")[2]))
     box.delete("d/")
+    if folder_is == "not in the log":  # as after a restore from a backup
+        log = box.accounts.tables.audit
+        for key, _ in box.run(log.entries(b"", b"", 100))[0]:
+            box.run(log.delete(key))
     if folder_is == "shared anew":
         box.share("d/")
     assert box.opens(link) == ENDED
