@@ -69,6 +69,7 @@ async def send_other(owner: Owner, k: int, index: int, name: bytes = NAME, **cha
 
 async def fetch(owner: Owner, *header: Any) -> tuple[tuple[Any, ...], bytes]:
     reply, lease = await asyncio.to_thread(owner.service.handle, SENDER, list(header), None)
+    await asyncio.sleep(0)  # if the thread was quick, the loop has not yet run what it has scheduled
     if lease is None:
         return reply, b""
     with lease:
