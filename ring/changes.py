@@ -328,8 +328,9 @@ def reverses(change: Callable[[Epoch], Epoch], base: Epoch) -> bool:
     except ChangeRefused:
         return False
     before = (base.previous_members, base.previous.replicas)
-    # A step towards balance keeps both, and so has no reverse.
-    return (wanted.members, wanted.replicas) == before != (base.members, base.replicas)
+    if before == (base.members, base.replicas):
+        return False  # a step towards balance changes neither, so it has no reverse
+    return (wanted.members, wanted.replicas) == before
 
 
 def redone_without_drain(base: Epoch, ids: Collection[str]) -> Epoch | None:

@@ -458,7 +458,7 @@ class BackupHealth:
             case "complete":
                 return "changes are copied as they happen", f"complete {ago}"
             case "copying" if self.report["complete_us"] and self.is_unseen:
-                return "it has yet to look at its target", "copying: it has yet to look at its target"
+                return "it waits for its target to answer", "copying: it waits for its target to answer"
             case "copying" if self.report["complete_us"]:
                 search = (
                     f"new changes are copied while it searches for missed ones{self._describe_progress()}"

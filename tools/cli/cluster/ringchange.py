@@ -52,7 +52,10 @@ def drain(name: str, plan: bool) -> None:
 @click.argument("name", shell_complete=peers_and_machines)
 @_plan_options
 def undrain(name: str, plan: bool) -> None:
-    """Give a draining or leaving peer or machine its share of the data again."""
+    """Give a draining or leaving peer or machine its share of the data again.
+
+    If its data is still moving away, that change is aborted.
+    """
     _change(lambda client, dry: client.change_node(name, "undrain", plan=dry), f"Undrain {name}?", plan)
 
 

@@ -525,7 +525,7 @@ def _set_setting(profile: Profile, name: str, kind: str, value: Json | None) -> 
 
 
 def prefix_warnings(name: str, prefix: object) -> list[str]:
-    """A warning for a public prefix that was typed as a path or a list. Here `*` is a wildcard."""
+    """A warning for a public prefix that was typed as a path or a list. In a policy, `*` is a valid wildcard."""
     if isinstance(prefix, str) and (prefix.startswith(f"{name}/") or is_unlikely(prefix.replace("*", "x"))):
         return [
             f"only objects whose names begin with {prefix!r} are public; a prefix usually looks like site/"

@@ -231,6 +231,11 @@ async def change_user(call: Call, name: UserName, body: UserChange) -> User:
     if target is not None and target != before.tenant:
         await leave(accounts, call.objects.buckets, before)
     answer = await _answer(call, user)
+    answer.warning = await _warning(call, old, user, overrules=bool(overrules)) or UNSET
+    return answer
+
+
+async def _warning(call: Call, old: records.User, user: records.User, *, overrules: bool) -> str:
     warnings = []
     if overrules:
         warnings.append(
@@ -240,8 +245,7 @@ async def change_user(call: Call, name: UserName, body: UserChange) -> User:
         warnings.append(
             f"the links and shares that {user.name} made in the former tenant have stopped working"
         )
-    answer.warning = "; ".join(warnings) or UNSET
-    return answer
+    return "; ".join(warnings)
 
 
 async def _has_links_into(call: Call, user: records.User, tenant: bytes) -> bool:

@@ -71,7 +71,8 @@ async def set_backup(call: Call, name: BackupName, body: Later[BackupToSet]) -> 
     """
     with noted(call, "backup_set"):
         backup = await call.context.backup_setup.apply(name, settings := await body())
-    call.audit_detail = _settings_words(backup, settings)  # only now, because viewers read the journal
+    # Set after `noted`, which would copy it into the journal. Viewers read that.
+    call.audit_detail = _settings_words(backup, settings)
     answer = cast(BackupAsSet, (await _entries(call, [backup]))[0])
     if settings.confirm and (warning := (backup.more or {}).get(WARNING)):
         answer["warning"] = warning
