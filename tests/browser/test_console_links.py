@@ -13,6 +13,7 @@ from playwright.sync_api import Browser, Page
 from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import drop, load_rest, page_of, until, violations
 from tests.support.console.photos import photo
+from tests.support.console.sharing import press
 from tests.support.console.steps import Owner, upload
 from tests.support.waiting import wait_until
 
@@ -36,10 +37,6 @@ def show(page: Page, words: str) -> None:
 
 def row(page: Page, name: str) -> Any:
     return page.locator(".row", has=page.get_by_text(name, exact=True))
-
-
-def press(page: Page, name: str) -> None:
-    page.locator("dialog").last.get_by_role("button", name=name, exact=True).click()
 
 
 def test_a_link_gets_any_last_day_and_another_password_and_guests_walk_through_its_pictures(

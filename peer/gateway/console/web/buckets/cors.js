@@ -49,7 +49,8 @@ function mistakeIn(rule, old) {
   if (odd) return `“${odd}” is not the name of a header. Write only names, such as Content-Type.`;
   const pattern = added("exposed").find((one) => one !== "*" && /[*?]/.test(one));
   if (pattern) return `Browsers take “${pattern}” literally. Name each header that pages may read, or write * alone.`;
-  return (rule.max_age_s ?? 0) <= MAX_AGE_S ? "" : `Type a whole number of seconds, up to ${MAX_AGE_S}.`;
+  const age_s = rule.max_age_s ?? 0;
+  return Number.isNaN(age_s) || age_s > MAX_AGE_S ? `Type a whole number of seconds, up to ${MAX_AGE_S}.` : "";
 }
 
 /** @param {Rule} rule */

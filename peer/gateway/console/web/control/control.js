@@ -180,10 +180,14 @@ export function room() {
   // Whether a page exists may be known only later.
   const page = derived(() => shown().find((one) => one.name === name.value) ?? PAGES[0]);
   const known = derived(() => Boolean(states.value.cluster));
+  const builder = () => {
+    if (name.value === MORE) return more;
+    // The lab brings back the peers that the other pages wait for.
+    const can_build = known.value || page.value?.build === lab;
+    return can_build ? page.value?.build : () => waiting(() => "Asking the peers…");
+  };
   const sheet = () => {
-    const built = name.value === MORE ? more : known.value || page.value?.build === lab // it brings back the peers that the other pages wait for
-      ? page.value?.build
-      : () => waiting(() => "Asking the peers…");
+    const built = builder();
     if (!allowed.value) return forOthers();
     return [
       h(

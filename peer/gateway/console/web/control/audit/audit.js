@@ -34,7 +34,8 @@ export function audit(who, changes) {
       h(
         "span",
         {},
-        one.kind.startsWith("share.") ? sentence(one) : localTimes(sentence(one)), // these have a path, without quotes
+        // Rows about shares have an unquoted path, which may contain a time.
+        one.kind.startsWith("share.") ? sentence(one) : localTimes(sentence(one)),
         one.network && (one.kind.startsWith("session.") || one.result !== "ok")
           ? h("small", { class: "soft" }, ` from ${one.network}`)
           : "",

@@ -110,11 +110,18 @@ function tableStart(rows) {
   const wide = rows.findIndex((row) => !isComment(row) && row.slice(1).some(Boolean));
   if (wide < 0 || rows.slice(0, wide).filter(isFilled).length >= NOTES_MOST) return 0;
   // `Name,,` is a title or a heading with unnamed columns. It is a title if it is set apart, or a clear heading follows.
-  const { head, rows: below, numeric } = tableOf(rows.slice(wide, wide + SAMPLE_ROWS).filter(isFilled));
-  const hasDigit = (cell = "") => /\d/.test(cell);
-  const isCoded = (/** @type {number} */ at) => below.filter((row) => hasDigit(row[at])).length * 2 > below.length;
-  if (head?.some((cell, at) => cell && (numeric[at] || (!hasDigit(cell) && isCoded(at))))) return wide;
+  if (hasClearHeading(rows.slice(wide, wide + SAMPLE_ROWS).filter(isFilled))) return wide;
   return rows.slice(0, wide).findLastIndex((row) => isComment(row) || row.length === 1 || !isFilled(row)) + 1;
+}
+
+/** Whether the first row names a column of numbers, or has no digit above a column that mostly has some.
+ * @param {string[][]} rows */
+function hasClearHeading(rows) {
+  const { head, rows: below, numeric } = tableOf(rows);
+  const hasDigit = (cell = "") => /\d/.test(cell);
+  const mostlyHasDigits = (/** @type {number} */ at) =>
+    below.filter((row) => hasDigit(row[at])).length * 2 > below.length;
+  return (head ?? []).some((cell, at) => cell && (numeric[at] || (!hasDigit(cell) && mostlyHasDigits(at))));
 }
 
 /** Tells the heading from the data. @param {string[][]} rows */

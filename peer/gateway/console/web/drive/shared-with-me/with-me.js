@@ -17,6 +17,7 @@ import { entryOf, folderAround } from "../listing/names.js";
 import { viewer } from "../preview/preview.js";
 import { loadReceived, nameOfShare, received, unread } from "../drives/received.js";
 import { looking } from "../sharing/news.js";
+import { opens, targetOf } from "../sharing/reach.js";
 
 /** @typedef {import("../drives/received.js").Received} Received */
 
@@ -44,10 +45,8 @@ async function replace(share) {
 
 /** @param {Received} share */
 async function remove(share) {
-  const key = share.key ?? share.prefix ?? "";
-  const covers = (/** @type {Received} */ one) =>
-    one.prefix === undefined ? one.key === key : key.startsWith(one.prefix);
-  const other = received.value.find((one) => one.id !== share.id && one.bucket === share.bucket && covers(one));
+  const key = targetOf(share);
+  const other = received.value.find((one) => one.id !== share.id && one.bucket === share.bucket && opens(one, key));
   const outcome = other
     ? `You can still open it, through ${other.user}'s share of “${nameOfShare(other)}”.`
     : `You can no longer open it, unless ${share.user} shares it again.`;

@@ -31,10 +31,11 @@ export function reachOf(url) {
   return "";
 }
 
-/** The key or prefix of a link. @param {Link} link */
+/** The key or prefix of a link. @param {Pick<Link, "key" | "prefix">} link */
 export const targetOf = (link) => link.key ?? link.prefix ?? "";
 
-/** Whether a link shows what has this key now, or all that is below it. @param {Link} link @param {string} key */
+/** Whether a link shows what has this key now, or all that is below it.
+ * @param {Pick<Link, "key" | "prefix" | "version" | "receive">} link @param {string} key */
 export const opens = (link, key) =>
   link.prefix === undefined
     ? link.key === key && (link.version ?? "null") === "null"
