@@ -6,11 +6,13 @@ import json
 from datetime import UTC, datetime
 from pathlib import Path
 
-from playwright.sync_api import Page
+from playwright.sync_api import Page, expect
 
 from tests.support.cluster.ring_changes import filled, node_of, paused, ring_state
 from tests.support.console.browser import browsers, page_of, until
 from tests.support.console.steps import PASSWORD, enter
+
+LEFT = "peer-4 has left the ring already"
 
 
 def confirm(page: Page, action: str, said: str) -> None:
@@ -25,7 +27,8 @@ def confirm(page: Page, action: str, said: str) -> None:
 
 def test_a_removal_is_undone_while_its_data_moves_and_not_offered_afterwards(tmp_path: Path) -> None:
     """Goal: Undo and Take back abort the change. Undo is withdrawn once somebody else has changed the ring, and once the
-    peer has left. Break something then no longer waits for that peer to be brought back."""
+    peer has left. So is the button of an open dialog about that peer, and Break something no longer waits for it to be
+    brought back. A dialog says when it has to wait for another change."""
     with filled(tmp_path, 4, objects=10, first=4) as world, browsers() as browser:
         operator = json.dumps({"name": "olga", "password": PASSWORD, "role": "operator"}).encode()
         assert world.call("POST", "/v1/users", operator).status == 201
@@ -34,6 +37,7 @@ def test_a_removal_is_undone_while_its_data_moves_and_not_offered_afterwards(tmp
             page.keyboard.press("2")
             page.locator(".peer-table").get_by_role("link", name="peer-4").click()
             undo = page.get_by_role("button", name="Undo")
+            submit = page.locator("dialog [type=submit]")
             with paused(world, "transition", "peer-1", "peer-2", "peer-3"):
                 confirm(page, "Remove", "leaves once its data has moved")
                 undo.click()
@@ -50,7 +54,12 @@ def test_a_removal_is_undone_while_its_data_moves_and_not_offered_afterwards(tmp
                 assert world.call("POST", "/v1/cluster/nodes/peer-3/drain").status == 200
                 undo.wait_for(state="hidden")
                 until(page, "is being drained", ".toasts")
+                page.get_by_role("button", name="Drain…").click()
+                until(page, "wait until it has ended", "dialog")
+                assert submit.is_disabled()
                 assert world.call("POST", "/v1/cluster/nodes/peer-3/undrain").status == 200
+                expect(submit).to_be_enabled(timeout=120_000)
+                page.keyboard.press("Escape")
 
                 # Undo would also resume the three peers that were paused before.
                 page.keyboard.press("5")
@@ -64,6 +73,19 @@ def test_a_removal_is_undone_while_its_data_moves_and_not_offered_afterwards(tmp
 
                 confirm(page, "Remove", "leaves once its data has moved")
                 assert undo.is_visible()
+
+                # The confirmation arrives before the event that tells of the departure.
+                page.get_by_role("button", name="Take back…").click()
+                problem = {"error": {"code": "NoSuchNode", "message": "there is no peer 'fc0a'"}}
+                page.route("**/undrain", lambda route: route.fulfill(status=404, json=problem), times=1)
+                submit.click()
+                assert "fc0a" not in until(page, LEFT, "body") and submit.all_inner_texts() == ["OK"]
+                page.keyboard.press("Escape")
+
+                page.get_by_role("button", name="Take back…").click()
+                until(page, "move", "dialog .impact b")
+            assert "use-this-disk" in until(page, LEFT, "body") and submit.all_inner_texts() == ["OK"]
+            page.keyboard.press("Escape")
             until(page, "It has left the ring.")
             assert not undo.is_visible() and not node_of(world, "peer-4")
             page.keyboard.press("Control+z")

@@ -4,7 +4,7 @@
 import { h, show } from "../../core/dom.js";
 import { count, counted, size } from "../../core/format.js";
 import { quoted } from "../../core/shell.js";
-import { effect, ended, scope, signal, untracked } from "../../core/signal.js";
+import { derived, effect, ended, scope, signal, untracked } from "../../core/signal.js";
 import { bytesIn, understood } from "../../core/typed.js";
 import { ask, user } from "../../link/api.js";
 import { states } from "../../link/events.js";
@@ -22,8 +22,10 @@ import { withCommands } from "../health/standing.js";
 /** @typedef {import("../../core/dom.js").Child} Child */
 /** A change of the ring. `json`: the request, null while the input is incomplete. `command`: does the same in a shell.
  * `typed`: what the user must type first, if anything. `back`: undoes the change. `leaves`: only until its data has moved.
- * `final`: the request that follows from the plan.
- * @typedef {{title: string, says: string, path: string, json: () => Told | null, command: () => string, does: string, content?: Child[], typed?: () => string, danger?: boolean, done: string, back?: () => Promise<unknown>, leaves?: boolean, final?: (plan: Told) => Told}} Change */
+ * `final`: the request that follows from the plan. `peer`: the peer or machine that it is about.
+ * @typedef {{title: string, says: string, path: string, json: () => Told | null, command: () => string, does: string, content?: Child[], typed?: () => string, danger?: boolean, done: string, back?: () => Promise<unknown>, leaves?: boolean, final?: (plan: Told) => Told, peer?: Told}} Change */
+/** What a change would move, or why it is refused.
+ * @typedef {{told?: Told, wrong?: string, code?: string}} Plan */
 
 const NAMED_MOST = 6;
 const TYPING_MS = 300;
@@ -52,6 +54,7 @@ export function drain(peer) {
     says: isDown(peer)
       ? "It does not answer, so the others restore its data from their copies. It stays a member."
       : "Its data moves to the other peers, and can be read meanwhile. It stays a member, without data.",
+    peer,
     path: `${path(peer)}/drain`,
     json: nothing,
     command: () => `atoll node drain ${quoted(peer.typed ?? peer.name)}`,
@@ -66,6 +69,7 @@ export function undrain(peer) {
   return change({
     title: `Take ${called(peer)} back?`,
     says: "It gets its share of the data again.",
+    peer,
     path: `${path(peer)}/undrain`,
     json: nothing,
     command: () => `atoll node undrain ${quoted(peer.typed ?? peer.name)}`,
@@ -82,6 +86,7 @@ export function remove(peer) {
     says: down
       ? "It leaves at once, and the others restore its data from their copies. If it can come back, start it instead."
       : "Its data moves to the other peers. Then it leaves for good.",
+    peer,
     path: `${path(peer)}/remove`,
     json: nothing,
     command: () => `atoll node remove ${quoted(peer.typed ?? peer.name)}`,
@@ -102,6 +107,7 @@ export function setCapacity(peer) {
   return change({
     title: `Capacity of ${peer.name}`,
     says: "How much data it may hold. A peer with more capacity gets a larger share.",
+    peer,
     path: `${path(peer)}/set`,
     json: () => {
       const wanted = bytes();
@@ -129,6 +135,7 @@ export function setZone(peer) {
   return change({
     title: `Zone of ${peer.name}`,
     says: "Peers that can fail together are one zone, such as a rack. Copies are spread over zones.",
+    peer,
     path: `${path(peer)}/set`,
     json: () => (zone.value.trim() && zone.value.trim() !== peer.zone ? { zone: zone.value.trim() } : null),
     content: [
@@ -208,11 +215,16 @@ export async function giveUp() {
 async function change(one) {
   const typed = signal("");
   const toType = one.typed ?? (() => "");
-  const plan = signal(/** @type {{told?: Told, wrong?: string} | null} */ (null));
+  const plan = signal(/** @type {Plan | null} */ (null));
+  const gone = () => (plan.value?.code === "NoSuchNode" ? one.peer : undefined);
+  let making = false;
   const [content, end] = scope(() => {
-    planned(one, plan);
+    // A plan that arrives during the change may have been made after it.
+    planned(one, (found) => making || (plan.value = found));
+    const says = h("p", {}, one.says);
+    effect(() => void (gone() && says.closest("dialog")?.close()));
     return [
-      h("p", {}, one.says),
+      says,
       ...(one.content ?? []),
       show(h("div", { class: "impact", "aria-live": "polite" }), () => impact(one, plan.value)),
       show(
@@ -222,7 +234,17 @@ async function change(one) {
       show(h("div", {}), () => copyable("The same in a shell", one.command())),
     ];
   });
-  const make = () => ask(one.path, { method: "POST", json: one.final?.(plan.value?.told ?? {}) ?? one.json() ?? {} });
+  const make = async () => {
+    making = true;
+    try {
+      return await ask(one.path, { method: "POST", json: one.final?.(plan.value?.told ?? {}) ?? one.json() ?? {} });
+    } catch (error) {
+      making = false;
+      const refused = refusal(error);
+      if (refused.code !== "NoSuchNode") throw error;
+      plan.value = refused;
+    }
+  };
   try {
     const done = await dialog(one.title, content, make, {
       does: one.does,
@@ -231,6 +253,8 @@ async function change(one) {
         Boolean(plan.value?.told && !plan.value.told.outlook?.overfull) &&
         (!toType() || typed.value.trim() === toType()),
     });
+    const left = gone();
+    if (left) return void sayLeft(left);
     if (!done) return;
     const moves = moving(done) ? `; about ${size(done.bytes)} move` : "";
     announce(one.done + moves, one, done.epoch);
@@ -254,26 +278,30 @@ function announce(text, { back, leaves = false, title }, made) {
   toast(text, { undo });
 }
 
-/** Keeps in `plan` what the change would move with the present input.
- * @param {Change} one @param {{value: {told?: Told, wrong?: string} | null}} plan */
-function planned(one, plan) {
+/** Tells `keep` what the change would move with the present input and the present ring.
+ * @param {Change} one @param {(plan: Plan | null) => unknown} keep */
+function planned(one, keep) {
+  const epoch = derived(() => JSON.stringify(states.value.cluster?.epoch));
   let timer = 0;
   let asked = 0;
+  // Only another input voids the plan. After a change of the ring it stays until the next, so the button does not flicker.
   effect(() => {
+    one.json();
+    untracked(() => keep(null));
+  });
+  effect(() => {
+    void epoch.value;
     const json = one.json();
     const number = ++asked;
     clearTimeout(timer);
-    untracked(() => {
-      plan.value = null;
-    });
     if (!json) return;
     timer = setTimeout(
       async () => {
         const found = await ask(`${one.path}?plan=true`, { method: "POST", json }).then(
           (told) => ({ told }),
-          (error) => ({ wrong: refusal(error) }),
+          refusal,
         );
-        if (number === asked) plan.value = found;
+        if (number === asked) keep(found);
       },
       one.content ? TYPING_MS : 0,
     );
@@ -284,16 +312,24 @@ function planned(one, plan) {
   });
 }
 
-/** @param {any} error */
+/** @param {any} error @returns {Plan} */
 function refusal(error) {
-  return error instanceof Error ? error.message : String(error);
+  return { wrong: error instanceof Error ? error.message : String(error), code: error?.code };
+}
+
+/** Takes the place of a dialog whose peer or machine is no member any more. @param {Told} peer */
+function sayLeft(peer) {
+  const name = called(peer).replace(/^the /, "The ");
+  const where = peer.peers ? "each of its data directories" : "its data directory";
+  const how = `To let it join again, create the file \`use-this-disk\` in ${where}. Start it if it is not running.`;
+  return dialog(`${name} has left the ring already`, [h("p", {}, withCommands(() => how))], () => true, { told: true });
 }
 
 /** Whether a change writes anything. @param {Told} told */
 const moving = (told) => Boolean(told.outlook?.before?.code || told.outlook?.after?.code ? told.bytes : told.copies);
 
 /** What a planned change moves, what may fail meanwhile, and why it cannot be made.
- * @param {Change} one @param {{told?: Told, wrong?: string} | null} plan @returns {Child[]} */
+ * @param {Change} one @param {Plan | null} plan @returns {Child[]} */
 function impact(one, plan) {
   if (!plan) return [h("p", { class: "soft" }, untracked(one.json) ? "Calculating how much data moves…" : "")];
   if (plan.wrong) return [h("p", { class: "wrong" }, plan.wrong)];
