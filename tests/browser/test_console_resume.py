@@ -32,6 +32,14 @@ HOLD_FILES = """(names) => {
   };
 }"""
 """Until a reload, the worker gets no file that has one of these names in its path, and its rows do not end."""
+START_PAUSED = """() => {
+  const post = Worker.prototype.postMessage;
+  Worker.prototype.postMessage = function (message) {
+    post.call(this, message.begin ? { ...message, paused: true } : message);
+    if (message.begin) Worker.prototype.postMessage = post;
+  };
+}"""
+"""The worker sends nothing of the next row until the user has paused and continued it."""
 LOOKUPS = re.compile(r"/objects\?.*after=")
 KEPT = """async (entries) => {
   const { src } = document.querySelector("script[type=module]");
@@ -208,6 +216,47 @@ def test_a_continued_upload_keeps_its_answer_and_the_changes_of_others(
 
 
 @pytest.mark.slow
+def test_replace_holds_only_for_the_version_that_was_shown(
+    cluster: ClusterWorld, page: Page, trip: Path
+) -> None:
+    """Goal: files that others edit during a pause are asked about again, whether small or in parts. Those that they delete
+    are stored, and a lost answer causes no question."""
+    ann = Owner(cluster, page, "resume-pause")
+    for name in ("edited.bin", "gone.bin"):
+        (trip / name).write_bytes(bytes(17 * MIB))
+    edited, gone = ["trip/a.txt", "trip/edited.bin"], ["trip/b.txt", "trip/gone.bin"]
+    ann.store(*edited, *gone, "trip/c.txt", body=b"old")
+    page.evaluate(START_PAUSED)
+    drop(page, trip)
+    answer(page, "Replace")
+    page.get_by_role("button", name="Pause trip").click()
+    ann.store(*edited, body=b"edited")
+    for key in gone:
+        assert ann.call("DELETE", f"/v1/buckets/<drive>/objects/{key}").status in (200, 204)
+    unanswered = {"b.txt", "c.txt"}
+
+    def lose_answer(route: Route) -> None:
+        name, response = route.request.url[-5:], route.fetch(post_data=b"local")
+        if response.ok and name in unanswered:
+            unanswered.remove(name)
+            route.abort()
+        else:
+            route.fulfill(response=response)
+
+    page.context.route(re.compile(r"/objects/trip%2F[bc]\.txt$"), lose_answer)
+    page.get_by_role("button", name="Continue trip").click()
+    expect(page.locator(".tray h2").first).to_have_text(re.compile("stored"))
+    sizes = {f"trip/{file.name}": file.stat().st_size for file in trip.iterdir()}
+    assert stored(ann) == sizes | dict.fromkeys(edited, len("edited"))
+    assert not unanswered
+    assert "2 names exist already" in page.inner_text(".tray")
+    page.get_by_role("button", name="Decide").click()
+    answer(page, "Replace")
+    expect(page.locator(".tray h2").first).to_have_text("6 files stored")
+    assert stored(ann) == sizes
+
+
+@pytest.mark.slow
 def test_a_stopped_upload_is_counted_belongs_to_its_user_and_misses_its_folder(
     cluster: ClusterWorld, browser: Browser, page: Page, trip: Path
 ) -> None:
@@ -251,8 +300,13 @@ def test_a_record_without_steps_is_continued_with_a_question(
     ann = Owner(cluster, page, "resume-earlier")
     ann.store("trip/a.txt", body=b"old")
     place = {"id": f"{ann.drive}/trip/", "bucket": ann.drive, "prefix": "", "name": "trip", "user": ann.name}
-    page.evaluate(KEPT, [place | {"folder": True, "loose": "", "replace": True, "files": 4, "handles": []}])
+    place |= {"folder": True, "loose": "", "replace": True, "files": 4, "handles": []}
+    page.evaluate(KEPT, [place, place | {"id": f"{ann.drive}/2026/May/trip/", "prefix": "2026/May/"}])
     page.reload()
+    elsewhere = page.locator(".tray li", has_text=re.compile("To .+2026.+May"))
+    elsewhere.get_by_role("button", name="Remove the upload").click()
+    page.locator("dialog").get_by_role("button", name="Remove").click()
+    expect(elsewhere).to_have_count(0)
     with page.expect_file_chooser() as chooser:
         page.get_by_role("button", name="Choose it again").click()
     chooser.value.set_files(trip)

@@ -6,13 +6,14 @@ import { Upload } from "./engine.js";
 import { Refused } from "./peers.js";
 import { LARGE } from "./sizes.js";
 
-/** `file` is null for an empty folder, whose path ends with a slash. Without `replace`, the name must be free.
- * @typedef {{path: string, file: File | null, type: string, replace?: boolean}} Entry */
+/** `file` is null for an empty folder, whose path ends with a slash. `replace`: the ETag of the object that it may
+ * replace. Otherwise the name must be free.
+ * @typedef {{path: string, file: File | null, type: string, replace?: string}} Entry */
 /** A small file in memory. @typedef {{entry: Entry, bytes: Uint8Array<ArrayBuffer>, sha256: string, md5: string}} Read */
 /**
  * @typedef {object} Carrier Requests to one peer. Throws the errors of `peers`.
  * @property {(entry: Entry) => Promise<Read>} read Throws Refused if the file has changed or is gone.
- * @property {(origin: string, files: Read[], operation: string, sent: (bytes: number) => void, stop: AbortSignal) => Promise<string[]>} form Stores the files, which all have the same `replace`. Resolves to the paths whose names are taken. Repeated with the same `operation`, it gives the same answer.
+ * @property {(origin: string, files: Read[], operation: string, sent: (bytes: number) => void, stop: AbortSignal) => Promise<string[]>} form Stores the files. One with `replace` comes alone. Resolves to the paths whose names are taken. Repeated with the same `operation`, it gives the same answer.
  * @property {(entry: Entry) => import("./engine.js").Transport} parts
  */
 /** @typedef {import("./engine.js").Means} Means */
@@ -25,24 +26,24 @@ const FORM_BYTES = 8 * MIB;
 /** @param {Entry} entry */
 const sizeOf = (entry) => entry.file?.size ?? 0;
 
-/** Divides the files into forms, in their order, as many as fit into each. A form has one condition for all its files.
+/** Divides the files into forms, in their order, as many as fit into each. A form takes no ETag as its condition, so a
+ * file that replaces another goes alone.
  * @param {Entry[]} files */
 export function* forms(files) {
-  for (const alike of Map.groupBy(files, (one) => Boolean(one.replace)).values()) {
-    /** @type {Entry[]} */
-    let some = [];
-    let bytes = 0;
-    for (const one of alike) {
-      if (some.length && (some.length === FORM_FILES || bytes + sizeOf(one) > FORM_BYTES)) {
-        yield some;
-        some = [];
-        bytes = 0;
-      }
-      some.push(one);
-      bytes += sizeOf(one);
+  /** @type {Entry[]} */
+  let some = [];
+  let bytes = 0;
+  for (const one of files.filter((one) => !one.replace)) {
+    if (some.length && (some.length === FORM_FILES || bytes + sizeOf(one) > FORM_BYTES)) {
+      yield some;
+      some = [];
+      bytes = 0;
     }
-    yield some;
+    some.push(one);
+    bytes += sizeOf(one);
   }
+  if (some.length) yield some;
+  for (const one of files) if (one.replace) yield [one];
 }
 
 export class Batch {

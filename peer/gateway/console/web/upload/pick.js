@@ -172,3 +172,8 @@ export async function chosen(folder) {
     input.click();
   });
 }
+
+/** @param {{path: string}} one */
+export const isFile = (one) => !one.path.endsWith("/");
+/** @param {import("./plan.js").Step} one */
+export const waits = (one) => one.state === "waits";

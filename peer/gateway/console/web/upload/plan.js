@@ -3,17 +3,17 @@
  * An upload has one record, with a `Step` for each chosen file. The browser keeps it (`link/kept.js`) before the first
  * byte is sent, and adds a note after each file that is stored. A new upload is one whose record is empty. However often
  * an upload is interrupted:
- * - A file that it has stored is not sent again, whatever others have done to it since. If the note was lost, the stored
- *   file is recognised by its size and time.
+ * - A file that it has noted as stored is not sent again, whatever others have done to it since. If the note was lost, the
+ *   stored file is recognised by its size and time.
  * - An answer stays in force. A skipped file stays skipped, and a file keeps the name that "Keep both" gave it.
- * - "Replace" holds only for the version that the user was shown. That is checked each time the upload continues, as a form
- *   takes no condition for each file. Any other file is sent on condition that its name is free.
+ * - "Replace" holds only for the version that the user was shown, however late the file is written: it is sent on
+ *   condition of that version's ETag. Any other file, and one whose predecessor is gone, needs its name to be free.
  * - Parts that have arrived need no room again.
  * - A folder that has disappeared is not made again without a question. */
 
 import { folderAround } from "../drive/listing/names.js";
 import { isUnchanged } from "./names.js";
-import { renamed } from "./pick.js";
+import { renamed, waits } from "./pick.js";
 
 /** @typedef {import("./pick.js").Picked} Picked */
 /** @typedef {import("./names.js").Found} Found */
@@ -26,9 +26,9 @@ import { renamed } from "./pick.js";
  * @property {"waits" | "stored" | "present" | "skipped"} state `present`: an equal file was there before.
  * @property {string} [over] The version that the user has agreed to replace.
  */
-/** A step with its file, if that was chosen this time. `replace`: it is sent without a condition. `arrived`: the bytes of
- * its parts that the cluster has.
- * @typedef {Step & Picked & {replace?: boolean, arrived?: number}} Planned */
+/** A step with its file, if that was chosen this time. `replace`: the ETag of the object that it may replace.
+ * `arrived`: the bytes of its parts that the cluster has.
+ * @typedef {Step & Picked & {replace?: string, arrived?: number}} Planned */
 /** @typedef {{one: Planned, old: Found}} Clash */
 /** An unfinished upload in parts. @typedef {{path: string, bytes: number, modified: number, arrived: number}} Begun */
 /**
@@ -43,8 +43,6 @@ import { renamed } from "./pick.js";
  * @property {(path: string) => string} beside Another name for a file.
  */
 
-/** @param {Step} step */
-export const waits = (step) => step.state === "waits";
 /** @param {Picked} one */
 export const sourceOf = (one) => one.source ?? one.path;
 /** @param {Found} there */
@@ -84,7 +82,7 @@ function decided(picked, before, there) {
   const over = before && waits(before) ? before.over : undefined;
   if (!there) return { ...one, over }; // the lookup may have failed, so the agreement is kept
   if (!one.file) return { ...one, state: "present" };
-  if (over === versionOf(there)) return { ...one, over, replace: true };
+  if (over === versionOf(there)) return { ...one, over, replace: there.etag };
   return before && isStoredAs(one, there) ? { ...one, state: "stored" } : one;
 }
 
@@ -125,7 +123,7 @@ async function settleClashes(plan, there, isNew, means) {
   for (const { one, old } of clashes) {
     if (way === "skip") one.state = "skipped";
     if (way === "both") one.path = means.beside(one.path);
-    if (way === "replace") Object.assign(one, { over: versionOf(old), replace: true });
+    if (way === "replace") Object.assign(one, { over: versionOf(old), replace: old.etag });
   }
   return way !== undefined;
 }

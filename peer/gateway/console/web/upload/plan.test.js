@@ -5,7 +5,8 @@ import { same } from "../core/same.test.js";
 import { stampOf, withNotes } from "../link/kept.js";
 import { Batch } from "./batch.js";
 import { Gate, Peers, Refused, Slots } from "./peers.js";
-import { prepare, versionOf, waits } from "./plan.js";
+import { waits } from "./pick.js";
+import { prepare, versionOf } from "./plan.js";
 import { fitting, groups } from "./room.js";
 import { LARGE } from "./sizes.js";
 
@@ -53,7 +54,7 @@ class Drive {
   /** Stores a file of the upload, unless its name is taken. @param {Entry} entry */
   store({ path, file, replace }) {
     const old = this.objects.get(path);
-    if (old && !replace) return false;
+    if (old && old.etag !== replace) return false;
     if (old && !this.agreed.has(versionOf(old))) throw new Error(`${path} is replaced without a question`);
     this.admit(file?.size ?? 0);
     this.written += file?.size ?? 0;
@@ -154,7 +155,10 @@ class Sender {
     same([batch.taken, batch.failed], [[], []]);
     const noted = batch.stored.slice(0, Math.max(0, batch.stored.length - (error ? lost : 0)));
     const stamps = entries.filter((one) => noted.includes(one.path)).map(stampOf);
-    this.record = withNotes(prepared.plan.map((one) => ({ ...one, file: null, replace: false, arrived: 0 })), stamps);
+    this.record = withNotes(
+      prepared.plan.map((one) => ({ ...one, file: null, replace: undefined, arrived: 0 })),
+      stamps,
+    );
     return !error;
   }
 

@@ -8,7 +8,7 @@ import { effect, signal, untracked } from "../core/signal.js";
 import { credentials, renewPass, uploading, user } from "../link/api.js";
 import { forget, keep, noteStored } from "../link/kept.js";
 import { writes } from "../link/writes.js";
-import { handlesOf } from "./pick.js";
+import { handlesOf, isFile, waits } from "./pick.js";
 import { LARGE } from "./sizes.js";
 
 /** @typedef {import("./plan.js").Planned} Planned */
@@ -167,11 +167,6 @@ function measure() {
 
 // --- rows
 
-/** @param {Planned} one */
-const isFile = (one) => !one.path.endsWith("/");
-/** @param {Planned} one */
-const waits = (one) => one.state === "waits";
-
 /** Divides a plan into rows: one for each folder and each large file. More than five small files share a row.
  * @param {Planned[]} plan @param {string} [loose] That of the row which the plan continues: its files stay together.
  * @returns {{name: string, folder: boolean, loose: string, plan: Planned[]}[]} */
@@ -259,7 +254,7 @@ async function begin(row, files) {
 export function pause(yes, some = rows.value) {
   for (const row of some) {
     if (row.state.value !== (yes ? "runs" : "paused")) continue;
-    worker?.postMessage(yes ? { row: row.id, pause: true } : { row: row.id, resume: true });
+    worker?.postMessage({ row: row.id, paused: yes });
     row.state.value = yes ? "paused" : "runs";
   }
 }

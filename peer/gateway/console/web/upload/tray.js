@@ -5,11 +5,12 @@ import { count, counted, duration, size } from "../core/format.js";
 import { icon } from "../core/icons.js";
 import { place } from "../core/route.js";
 import { derived, effect, untracked } from "../core/signal.js";
-import { isForeign } from "../drive/drives/received.js";
+import { joined } from "../core/visible.js";
+import { isForeign, rootOf } from "../drive/drives/received.js";
 import { dialog } from "../ui/dialog.js";
 import { toStorage } from "../ui/to-storage.js";
 import { fail } from "../ui/toast.js";
-import { namesRead, preparation } from "./pick.js";
+import { isFile, namesRead, preparation } from "./pick.js";
 import { changedIn, checking, clear, drop, isBusy, moved, pause, rate, rows, stalled, stop, waiting } from "./queue.js";
 import { again } from "./start.js";
 import { reload, remove, resume, unfinished } from "./unfinished.js";
@@ -162,8 +163,14 @@ function line(row) {
 /** @param {Unfinished} one */
 function figuresOf({ folder, steps, files, arrived, bytes }) {
   if (!folder) return `${size(arrived.value)} of ${size(bytes)}`;
-  const stored = steps?.filter((step) => step.state === "stored" && !step.path.endsWith("/")).length;
+  const stored = steps?.filter((step) => step.state === "stored" && isFile(step)).length;
   return stored ? storedOf(stored, files) : `${counted(files, "file")} in all`;
+}
+
+/** The path of the folder that an upload goes to. @param {Unfinished} one */
+function destinationOf({ bucket, prefix }) {
+  const root = rootOf(bucket, prefix);
+  return joined([root.title, ...prefix.slice(root.prefix.length).split("/").slice(0, -1)]);
 }
 
 /** @param {Unfinished} one */
@@ -185,6 +192,7 @@ function lineOf(one) {
     h(
       "div",
       { class: "notes" },
+      h("p", { class: "soft" }, () => `To ${destinationOf(one)}`),
       h(
         "button",
         { onclick: () => void resume(one).catch(fail) },

@@ -10,8 +10,7 @@ import { forget, keep, kept } from "../link/kept.js";
 import { toast } from "../ui/toast.js";
 import { abort, arrivedOf, begun } from "./begun.js";
 import { isUnchanged } from "./names.js";
-import { again as read, chosen, renamed } from "./pick.js";
-import { waits } from "./plan.js";
+import { again as read, chosen, isFile, renamed, waits } from "./pick.js";
 import { ended, idOf, isBusy, rows } from "./queue.js";
 import { upload } from "./start.js";
 
@@ -110,7 +109,7 @@ const reread = (one) =>
  * @param {Unfinished} one @param {import("./pick.js").Picked[]} picked */
 function lacking({ steps }, picked) {
   const paths = new Set(picked.map((one) => one.path));
-  const files = steps?.filter((step) => waits(step) && !step.path.endsWith("/"));
+  const files = steps?.filter((step) => waits(step) && isFile(step));
   return files?.map((step) => step.source).filter((path) => !paths.has(path));
 }
 

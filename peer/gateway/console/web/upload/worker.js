@@ -1,6 +1,6 @@
 /** The worker that sends all uploads of a page. Browsers slow down the timers of hidden pages, but not those of workers.
  *
- * Messages in: `{row, files}` adds files to a row, `{row, begin: Target}` begins it, `{row, pause | resume | stop}`;
+ * Messages in: `{row, files}` adds files to a row, `{row, begin: Target}` begins it, `{row, paused: boolean}`, `{row, stop}`;
  * `{bearer, origins}` renews the credential. Messages out: `Progress` of a row, and news of the peers. */
 
 import { answers } from "../link/health.js";
@@ -27,6 +27,7 @@ const SLOTS = 3;
 const ROWS_AT_ONCE = 3;
 const SUMMED_BYTES = 4 * 2 ** 20;
 const FILE = "x-atoll-meta-console-file";
+const NAME_IS_FREE = { "if-none-match": "*" };
 const GONE = "The file has changed since it was chosen, or is gone.";
 
 let bearer = "";
@@ -132,8 +133,36 @@ const digest = (sha256) => (sha256 ? { "content-digest": `sha-256=:${sha256}:` }
  * @param {File | null} file @param {string} md5 @returns {Record<string, string>} */
 const described = (file, md5) => (file ? { mtime: (file.lastModified / 1000).toFixed(3), md5chksum: md5 } : {});
 
-/** @param {Entry | undefined} entry @returns {Record<string, string>} */
-const conditionOf = (entry) => (entry?.replace ? {} : { "if-none-match": "*" });
+/** Writes a file on condition that its name has the object that it may replace, or none.
+ * @template T @param {Entry} entry @param {(condition: Record<string, string>) => Promise<T>} write */
+async function conditionally({ replace }, write) {
+  try {
+    if (replace) return await write({ "if-match": `"${replace}"` });
+  } catch (error) {
+    if (!(error instanceof Refused && error.code === "NoSuchKey")) throw error;
+  }
+  return write(NAME_IS_FREE);
+}
+
+/** @param {import("./batch.js").Read} read */
+function headersOf({ entry, sha256, md5 }) {
+  const own = Object.entries(described(entry.file, md5)).map(([name, value]) => [`x-atoll-meta-${name}`, value]);
+  return { "content-type": entry.type, ...digest(sha256), ...Object.fromEntries(own) };
+}
+
+/** @param {import("./batch.js").Read[]} files @param {string} border */
+function formOf(files, border) {
+  const fields = files.flatMap((read) => {
+    const headers = {
+      "content-disposition": `form-data; name="file"; filename*=UTF-8''${encodeURIComponent(read.entry.path)}`,
+      "content-length": String(read.bytes.length),
+      ...headersOf(read),
+    };
+    const head = Object.entries(headers).map(([name, value]) => `${name}: ${value}\r\n`).join("");
+    return [`--${border}\r\n${head}\r\n`, read.bytes, "\r\n"];
+  });
+  return new Blob([...fields, `--${border}--\r\n`]);
+}
 
 /** The requests that store files of one row.
  * @param {Target} target @param {Map<Entry, string>} begun Gets the address of each upload in parts. @param {AbortSignal} stop @returns {import("./batch.js").Carrier} */
@@ -146,26 +175,28 @@ function carrier({ bucket, prefix }, begun, stop) {
     },
 
     async form(origin, files, operation, sent, end) {
-      const border = `atoll-${operation}`;
-      const fields = files.flatMap(({ entry, bytes, sha256, md5 }) => {
-        const own = Object.entries(described(entry.file, md5)).map(([name, value]) => [`x-atoll-meta-${name}`, value]);
-        const headers = {
-          "content-disposition": `form-data; name="file"; filename*=UTF-8''${encodeURIComponent(entry.path)}`,
-          "content-type": entry.type,
-          "content-length": String(bytes.length),
-          ...digest(sha256),
-        };
-        const head = [...Object.entries(headers), ...own].map(([name, value]) => `${name}: ${value}\r\n`).join("");
-        return [`--${border}\r\n${head}\r\n`, bytes, "\r\n"];
-      });
-      const url = `${origin}${base}/upload?prefix=${encodeURIComponent(prefix)}`;
-      const headers = {
-        "content-type": `multipart/form-data; boundary=${border}`,
-        "x-atoll-operation": operation,
-        ...conditionOf(files[0]?.entry),
-      };
+      /** @param {string} method @param {string} path @param {Blob} body @param {Record<string, string>} headers */
+      const write = (method, path, body, headers) =>
+        send(method, origin + base + path, body, { ...headers, "x-atoll-operation": operation }, sent, end);
+      const [first] = files;
       try {
-        const told = await send("POST", url, new Blob([...fields, `--${border}--\r\n`]), headers, sent, end);
+        if (first?.entry.replace) {
+          const path = `/objects/${encodeURIComponent(prefix + first.entry.path)}`;
+          const body = new Blob([first.bytes]);
+          await conditionally(
+            first.entry,
+            (condition) => write("PUT", path, body, { ...headersOf(first), ...condition }),
+          );
+          return [];
+        }
+        const border = `atoll-${operation}`;
+        const headers = { "content-type": `multipart/form-data; boundary=${border}`, ...NAME_IS_FREE };
+        const told = await write(
+          "POST",
+          `/upload?prefix=${encodeURIComponent(prefix)}`,
+          formOf(files, border),
+          headers,
+        );
         return (told.taken ?? []).map((/** @type {string} */ key) => key.slice(prefix.length));
       } catch (error) {
         if (error instanceof Refused && error.code === "PreconditionFailed") return files.map((one) => one.entry.path);
@@ -224,9 +255,9 @@ function inParts(base, key, entry, begun, stop) {
     },
 
     complete: (origin, id, md5) =>
-      ask(origin, "POST", `${path}?upload=${id}`, stop, {
-        json: { metadata: described(file, md5) },
-        headers: conditionOf(entry),
+      conditionally(entry, (headers) => {
+        const json = { metadata: described(file, md5) };
+        return ask(origin, "POST", `${path}?upload=${id}`, stop, { json, headers });
       }),
 
     async md5(gate, end) {
@@ -315,8 +346,8 @@ self.onmessage = ({ data }) => {
   const row = known(data.row);
   if (data.files) row.files.push(...data.files);
   if (data.begin) row.target = data.begin;
-  if (data.pause) row.gate.close();
-  if (data.resume) row.gate.open();
+  if (data.paused) row.gate.close();
+  if (data.paused === false) row.gate.open();
   if (data.stop) {
     row.stop.abort(new Error("stopped"));
     if (!row.runs) rows.delete(data.row);

@@ -21,12 +21,16 @@ import { opens, targetOf } from "../sharing/reach.js";
 
 /** @typedef {import("../drives/received.js").Received} Received */
 
+/** The shared file; undefined if it is gone. @param {Received} share */
+const fileOf = ({ bucket, key = "" }) =>
+  described(bucket, key).catch((error) => {
+    if (error.code !== "NoSuchKey") throw error;
+  });
+
 /** @param {Received} share */
 export async function openShared(share) {
   const { bucket, key = "" } = share;
-  const found = await described(bucket, key).catch((error) => {
-    if (error.code !== "NoSuchKey") throw error;
-  });
+  const found = await fileOf(share);
   if (!found) throw new Error(`“${nameOfShare(share)}” has been moved or deleted.`);
   const entry = entryOf(found, folderAround(key));
   viewer(bucket, [entry], entry);
@@ -38,9 +42,10 @@ async function replace(share) {
   if (!picked) return;
   if (second) throw new Error("Choose one file.");
   const name = nameOfShare(share);
+  const old = await fileOf(share);
   const text = h("p", {}, `“${picked.path}” takes its place. ${share.user} keeps the old version.`);
   if (!(await dialog(`Replace “${name}”?`, [text], () => true, { does: "Replace" }))) return;
-  add(share.bucket, folderAround(share.key ?? ""), [{ ...planned(renamed(picked, name)), replace: true }]);
+  add(share.bucket, folderAround(share.key ?? ""), [{ ...planned(renamed(picked, name)), replace: old?.etag }]);
 }
 
 /** @param {Received} share */
