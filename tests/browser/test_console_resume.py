@@ -220,7 +220,7 @@ def test_replace_holds_only_for_the_version_that_was_shown(
     cluster: ClusterWorld, page: Page, trip: Path
 ) -> None:
     """Goal: files that others edit during a pause are asked about again, whether small or in parts. Those that they delete
-    are stored, and a lost answer causes no question."""
+    are stored."""
     ann = Owner(cluster, page, "resume-pause")
     for name in ("edited.bin", "gone.bin"):
         (trip / name).write_bytes(bytes(17 * MIB))
@@ -233,6 +233,24 @@ def test_replace_holds_only_for_the_version_that_was_shown(
     ann.store(*edited, body=b"edited")
     for key in gone:
         assert ann.call("DELETE", f"/v1/buckets/<drive>/objects/{key}").status in (200, 204)
+    page.get_by_role("button", name="Continue trip").click()
+    expect(page.locator(".tray h2").first).to_have_text(re.compile("stored"))
+    sizes = {f"trip/{file.name}": file.stat().st_size for file in trip.iterdir()}
+    assert stored(ann) == sizes | dict.fromkeys(edited, len("edited"))
+    assert "2 names exist already" in page.inner_text(".tray")
+    page.get_by_role("button", name="Decide").click()
+    answer(page, "Replace")
+    expect(page.locator(".tray h2").first).to_have_text("6 files stored")
+    assert stored(ann) == sizes
+
+
+@pytest.mark.slow
+def test_a_replacement_whose_answer_is_lost_causes_no_question(
+    cluster: ClusterWorld, page: Page, trip: Path
+) -> None:
+    """Goal: that holds also if the old file was deleted. No file is large, as routing would copy its bytes slowly."""
+    ann = Owner(cluster, page, "resume-lost")
+    ann.store("trip/b.txt", "trip/c.txt", body=b"old")
     unanswered = {"b.txt", "c.txt"}
 
     def lose_answer(route: Route) -> None:
@@ -244,16 +262,13 @@ def test_replace_holds_only_for_the_version_that_was_shown(
             route.fulfill(response=response)
 
     page.context.route(re.compile(r"/objects/trip%2F[bc]\.txt$"), lose_answer)
-    page.get_by_role("button", name="Continue trip").click()
-    expect(page.locator(".tray h2").first).to_have_text(re.compile("stored"))
-    sizes = {f"trip/{file.name}": file.stat().st_size for file in trip.iterdir()}
-    assert stored(ann) == sizes | dict.fromkeys(edited, len("edited"))
-    assert not unanswered
-    assert "2 names exist already" in page.inner_text(".tray")
-    page.get_by_role("button", name="Decide").click()
+    drop(page, trip)
+    until(page, "Replace", "dialog")
+    assert ann.call("DELETE", "/v1/buckets/<drive>/objects/trip/b.txt").status in (200, 204)
     answer(page, "Replace")
-    expect(page.locator(".tray h2").first).to_have_text("6 files stored")
-    assert stored(ann) == sizes
+    expect(page.locator(".tray h2").first).to_have_text("4 files stored")
+    assert not unanswered
+    assert list(stored(ann).values()) == [5] * 4
 
 
 @pytest.mark.slow
