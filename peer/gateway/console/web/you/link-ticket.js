@@ -3,12 +3,12 @@
 import { go } from "../core/route.js";
 import { ask, Problem, renewPass, user } from "../link/api.js";
 import { toast } from "../ui/toast.js";
-import { linkResult } from "./link.js";
 
 const VOID = "This link was used already, or is too old. Sign in here, or ask for another one.";
 
-/** @param {string} ticket @param {() => void} spend Called as soon as a peer has judged the ticket. */
-export async function signInWith(ticket, spend) {
+/** @param {string} ticket @param {() => void} spend Called as soon as a peer has judged the ticket.
+ * @param {{value: object}} linkResult Gets what the sign-in page is to show. */
+export async function signInWith(ticket, spend, linkResult) {
   try {
     const { token } = await ask("/v1/auth/link", { method: "POST", json: { link: ticket }, single: true });
     spend();

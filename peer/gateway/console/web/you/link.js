@@ -32,7 +32,7 @@ export async function useLink() {
     if (user.value === undefined) await renewPass();
     if (user.value) toast(`${refused} You are still signed in as ${user.value.name}.`, { error: true });
   }
-  if (ticket) await (await import("./link-ticket.js")).signInWith(ticket, () => (ticket = ""));
+  if (ticket) await (await import("./link-ticket.js")).signInWith(ticket, () => (ticket = ""), linkResult);
 }
 
 /** A link may be opened in a page that is already there. */
