@@ -4,18 +4,27 @@ from __future__ import annotations
 
 import mimetypes
 import os
+import threading
+from functools import lru_cache
 from pathlib import Path
 
 from atoll.base.mediatypes import CORRECTIONS
 
 COMPRESSED = {"gzip": "application/gzip", "bzip2": "application/x-bzip2", "xz": "application/x-xz"}
 """Media types for files whose names end in .gz and so on."""
+_lock = threading.Lock()
 
 
 def type_of(name: str) -> str | None:
     """The media type for a file's name. A compressed file gets the type of the compression, not of the content."""
-    kind, encoding = mimetypes.guess_file_type(name)
-    kind = CORRECTIONS.get(os.path.splitext(name)[1].lower(), kind)
+    return _type_of_suffix(os.path.splitext(name)[1])
+
+
+@lru_cache(1000)
+def _type_of_suffix(suffix: str) -> str | None:
+    with _lock:  # or each thread that comes first reads the system's tables
+        kind, encoding = mimetypes.guess_file_type(f"name{suffix}")
+    kind = CORRECTIONS.get(suffix.lower(), kind)
     return kind if encoding is None else COMPRESSED.get(encoding)
 
 

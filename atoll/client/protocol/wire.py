@@ -232,6 +232,8 @@ def tags_header(tags: Mapping[str, str] | None) -> dict[str, str]:
 
 def _value(what: str, value: str) -> str:
     """Return a header value. Raises Invalid if it cannot be sent; `what` says in the message what it is."""
+    if isinstance(value, str) and value.isprintable() and value == value.strip(" "):
+        return value  # nearly all are, and each small file has four
     if _CONTROL.search(text(f"the value of {what}", value)) or value != value.strip(" \t"):
         raise Invalid(
             f"{what}: a value has no line breaks or other control characters, and no spaces at its ends"
