@@ -2,24 +2,14 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
+import mimetypes
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 
 import pytest
 
 from atoll.client.content.mediatypes import type_of
-
-COUNT_READINGS = """
-import mimetypes, time
-from concurrent.futures import ThreadPoolExecutor
-from atoll.client.content.mediatypes import type_of
-
-readings, init = [], mimetypes.init
-mimetypes.init = lambda: (readings.append(1), time.sleep(0.05), init())
-with ThreadPoolExecutor(8) as pool:
-    list(pool.map(type_of, [f"a.{number}" for number in range(8)]))
-print(len(readings))
-"""
 
 
 @pytest.mark.parametrize(
@@ -36,5 +26,16 @@ def test_the_last_suffix_decides(name, kind):
     assert type_of(name) == kind
 
 
-def test_threads_read_the_tables_of_the_system_once():
-    assert subprocess.check_output([sys.executable, "-c", COUNT_READINGS], text=True) == "1\n"
+def test_threads_look_a_type_up_one_at_a_time(monkeypatch):
+    """Goal: the first lookup reads the system's tables, and those beside it would do so again."""
+    both_inside = threading.Barrier(2, timeout=0.1)
+
+    def guess(name):
+        with suppress(threading.BrokenBarrierError):
+            both_inside.wait()
+        return None, None
+
+    monkeypatch.setattr(mimetypes, "guess_file_type", guess)
+    with ThreadPoolExecutor(2) as pool:
+        assert list(pool.map(type_of, ["a.unseen-1", "a.unseen-2"])) == [None, None]
+    assert both_inside.broken
