@@ -1,4 +1,4 @@
-"""The commands of an upgrade by hand and of docs/advisories.md, taken from the pages, on real clusters."""
+"""The commands of an upgrade by hand and of the changelog's checks, taken from the pages, on real clusters."""
 
 from __future__ import annotations
 
@@ -34,7 +34,6 @@ from tools.dev.layout import peer_environment
 
 pytestmark = pytest.mark.slow
 
-PAGE = ROOT / "docs" / "upgrade.md"
 STEADY = [900, 30_000, 300_000, 5 * MIB + 7]
 STEP_S = 600
 CURL_REFUSED = 22
@@ -240,14 +239,12 @@ def aws(world: ClusterWorld, *words: str) -> subprocess.CompletedProcess[str]:
 
 
 def advised_commands() -> list[str]:
-    """The commands of Atoll and aws in the checklist's blocks and text, except those that this cluster cannot run."""
-    page = PAGE.with_name("advisories.md")
-    in_blocks = re.findall(r"^((?:atoll|aws) .+?)(?: +#.*)?$", "".join(fences(page, "sh")), re.MULTILINE)
-    in_text = re.findall(r"`(atoll .+?)`", prose(page))
-    only_named = {"atoll recover epoch", "atoll sync --delete", "atoll sync --checksum", "atoll versions"}
-    only_named |= {"atoll import", "atoll peer --found", "atoll backup restore --target-at"}
-    needs_btrfs = {"atoll repair start compaction"}
-    return [check for check in dict.fromkeys(in_blocks + in_text) if check not in only_named | needs_btrfs]
+    """The commands of Atoll and aws in the changelog's checks, except the one that needs btrfs."""
+    sections = re.split(r"^#+ ", prose(ROOT / "CHANGELOG.md"), flags=re.MULTILINE)
+    checks = "".join(section for section in sections if section.startswith(("How to check\n", "Checks\n")))
+    commands = dict.fromkeys(re.findall(r"`((?:atoll|aws) [^`]+)`", checks))
+    del commands["atoll repair start compaction"]
+    return list(commands)
 
 
 def test_the_checks_show_what_the_faults_did(tmp_path: Path) -> None:
