@@ -649,7 +649,7 @@ def test_a_path_in_the_cluster_as_a_pattern_is_refused_with_the_right_pattern(
 @pytest.mark.parametrize(
     ("pattern", "near", "deep"),
     [
-        ("/*.log", "x.log", "b/x.log"),
+        ("./*.log", "x.log", "b/x.log"),
         ("b/*.o", "b/x.o", "b/e/x.o"),
         ("x*z", "b/xyz", "x/z"),
         ("x?z", "xyz", "x/z"),
@@ -669,6 +669,15 @@ def test_a_star_that_would_have_to_cross_folders_is_refused_with_both_ways_out(
     assert not {near, deep} & set(stored(cluster))
     assert atoll("sync", "src", "box/p", "--exclude", narrow).code == 0
     assert deep in stored(cluster) and near not in stored(cluster)
+
+
+@pytest.mark.parametrize("pattern", ["/*.log", "/./*.log"])
+def test_a_pattern_that_begins_with_a_slash_is_taken_as_written(
+    atoll: Atoll, cluster: FakeCluster, pattern: str
+) -> None:
+    write(atoll.home / "src", {"x.log": "1", "b/x.log": "2"})
+    assert atoll("sync", "src", "box/p", "--exclude", pattern).code == 0
+    assert "b/x.log" in stored(cluster) and "x.log" not in stored(cluster)
 
 
 @pytest.mark.parametrize("name", ["#recycle", "!x"])

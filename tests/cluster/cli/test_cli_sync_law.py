@@ -34,7 +34,7 @@ EVEN_NS = 1_700_000_000 * SECOND_NS
 NAMES = ["a", "A", "a/b", "d/x", "D/x", "d/X", "d/x.log", "d/e/f", "d-", "x.log"]
 EXCLUDED = {
     "*.log": r".*\.log",
-    "/./*.log": r"[^/]*\.log",
+    "/*.log": r"[^/]*\.log",
     "/d/": r"d/.*",
     "A": r"A",
     "d/**/f": r"d/e/f",

@@ -1,7 +1,8 @@
 """The patterns of `sync --exclude` and `find --name`. As in rsync, `*` stays within a name; only `**` crosses folders.
 
 Other programs, such as `aws s3 sync`, let `*` cross folders. A user who expects that would upload or delete files that
-they meant to leave out, so a run is refused where the two readings differ.
+they meant to leave out, so a run is refused where the two readings differ. A leading `/` is rsync's syntax, so such a
+pattern is taken as written.
 """
 
 from __future__ import annotations
@@ -21,8 +22,8 @@ import click
 from tools.cli.data.places import Below
 from tools.clikit.session import SCHEMES
 
-_AS_WRITTEN = "/./"
-"""A pattern that begins with this starts at the top, and is never refused."""
+_TOPS = ("/", "./", "/./")
+"""A pattern that begins with one of these matches only from the top."""
 
 
 def is_excluded(patterns: Sequence[str], path: str) -> bool:
@@ -43,14 +44,14 @@ def has_name(patterns: Sequence[str], key: str) -> bool:
 def refuse_ambiguous(patterns: Sequence[str], path: str) -> None:
     """Raise UsageError if this path, which is not excluded, would be if `*` crossed folders."""
     for pattern in patterns:
-        if not pattern.startswith(_AS_WRITTEN) and _matches(path, pattern, fnmatchcase):
+        if not pattern.startswith("/") and _matches(path, pattern, fnmatchcase):
             wide = re.sub(r"\*+", "**", pattern)
             if not is_excluded([wide], path):  # a `?` or `[...]` has matched the slash
                 wide = f"/{escape(path)}"
-            narrow = re.sub(r"^\.?/", "", pattern) if "/" in pattern.rstrip("/") else f"**/{pattern}"
+            narrow = pattern.removeprefix("./") if "/" in pattern.rstrip("/") else f"**/{pattern}"
             raise click.UsageError(
                 f"--exclude {pattern} does not match {path!r}, because `*` stays within a name. To leave that out, too, "
-                f"write --exclude {shlex.quote(wide)}; to sync it, write --exclude {shlex.quote(_AS_WRITTEN + narrow)}"
+                f"write --exclude {shlex.quote(wide)}; to sync it, write --exclude {shlex.quote('/' + narrow)}"
             )
 
 
@@ -83,12 +84,10 @@ def _variants(pattern: str) -> tuple[str, ...]:
 
 
 def _matches(path: str, pattern: str, fits: Callable[[str, str], bool]) -> bool:
-    """A pattern that ends in `/` matches only folders. One that begins with `/` or `./` matches only from the top."""
+    """A pattern that ends in `/` matches only folders."""
     parts = path.split("/")[:-1] if pattern.endswith("/") else path.rstrip("/").split("/")
     paths = ["/".join(parts[:count]) for count in range(1, len(parts) + 1)]
-    from_top = [
-        top + subpath for top in ("/", "./", _AS_WRITTEN) if pattern.startswith(top) for subpath in paths
-    ]
+    from_top = [top + subpath for top in _TOPS if pattern.startswith(top) for subpath in paths]
     names = from_top or {*parts, *paths}
     return any(fits(name, variant.rstrip("/")) for variant in _variants(pattern) for name in names)
 
