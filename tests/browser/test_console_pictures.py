@@ -203,19 +203,16 @@ def test_the_viewer_returns_to_where_it_was_opened(cluster: ClusterWorld, browse
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("status", [400, 503])
-def test_thumbnails_come_from_an_older_peer_and_after_an_outage(
-    cluster: ClusterWorld, browser: Browser, status: int
-) -> None:
-    refusals = iter(range(4 * 6 if status == 503 else 1000))  # a request tries three peers twice
+def test_thumbnails_come_after_an_outage(cluster: ClusterWorld, browser: Browser) -> None:
+    refusals = iter(range(4 * 6))  # a request tries three peers twice
 
     def refuse(route: Route) -> None:
         if route.request.method != "GET" or next(refusals, None) is None:
             return route.continue_()
-        return route.fulfill(status=status, json={"error": {}}, headers={"Access-Control-Allow-Origin": "*"})
+        return route.fulfill(status=503, json={"error": {}}, headers={"Access-Control-Allow-Origin": "*"})
 
     with page_of(browser, cluster.api_url()) as page:
-        owner = Owner(cluster, page, f"pictures-{status}")
+        owner = Owner(cluster, page, "pictures-503")
         for number in range(4):
             store(owner, f"p/{number}.jpg", photo(40, 30))
         page.route(lambda url: "preview=" in url, refuse)

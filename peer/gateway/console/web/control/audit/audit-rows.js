@@ -2,7 +2,7 @@
 
 import { ask, query } from "../../link/api.js";
 
-/** @typedef {{time: string, kind: string, who: string, about: string, network: string, result: string, text?: string}} Row */
+/** @typedef {{time: string, kind: string, who: string, about: string, network: string, result: string, text: string}} Row */
 
 const WANTED = 50;
 const MINUTE_MS = 60_000;
@@ -44,6 +44,3 @@ export async function newest(who, until) {
   }
   return { rows, more: rows.length === WANTED };
 }
-
-/** A row of the log as a sentence. Peers of earlier versions send none. @param {Row} row */
-export const sentence = ({ text, kind, who, about, result }) => text ?? `${who}: ${kind} ${about} (${result})`;

@@ -6,7 +6,7 @@ import { icon } from "../../core/icons.js";
 import { signal } from "../../core/signal.js";
 import { fail } from "../../ui/toast.js";
 import { waiting } from "../../ui/waiting.js";
-import { newest, sentence } from "./audit-rows.js";
+import { newest } from "./audit-rows.js";
 
 /** @typedef {import("./audit-rows.js").Row} Row */
 
@@ -35,7 +35,7 @@ export function audit(who, changes) {
         "span",
         {},
         // Rows about shares have an unquoted path, which may contain a time.
-        one.kind.startsWith("share.") ? sentence(one) : localTimes(sentence(one)),
+        one.kind.startsWith("share.") ? one.text : localTimes(one.text),
         one.network && (one.kind.startsWith("session.") || one.result !== "ok")
           ? h("small", { class: "soft" }, ` from ${one.network}`)
           : "",

@@ -6,7 +6,6 @@ import { to } from "../../core/route.js";
 import { derived } from "../../core/signal.js";
 import { states } from "../../link/events.js";
 import { sentence, told as named } from "../log/folding.js";
-import { opinionOf } from "./judged.js";
 import { beliefOf, columnsOf, rowsOf } from "./opinions.js";
 
 /** @typedef {Record<string, any>} Told */
@@ -27,7 +26,7 @@ const word = (/** @type {string} */ state) => (state === "left" ? "stopped" : st
 function said() {
   const told = states.value.views;
   return told
-    ? opinionOf(told).sentences.map((one) => sentence(one) + (one.endsWith("?") ? "" : "."))
+    ? told.opinion.sentences.map((/** @type {string} */ one) => sentence(one) + (one.endsWith("?") ? "" : "."))
     : ["Asking the peers…"];
 }
 

@@ -1,7 +1,5 @@
 /** Which peers consider each other alive, as rows that are easy to compare. Pure. */
 
-import { opinionOf } from "./judged.js";
-
 /** @typedef {Record<string, any>} Told */
 /** One peer's view of the others. `believes` maps a member to its state, without the members that are considered alive;
  * null if the view is unknown.
@@ -20,7 +18,7 @@ export const beliefOf = (
  * `fold_from` peers on, equal rows become one.
  * @param {Told} told @param {number} fold_from @returns {Row[]} */
 export function rowsOf(told, fold_from) {
-  const { usual } = opinionOf(told);
+  const { usual } = told.opinion;
   /** @type {Map<string, Row>} */
   const rows = new Map();
   for (const view of /** @type {View[]} */ (told.views)) {

@@ -33,8 +33,3 @@ Deno.test("of a hundred peers, those that agree share a row, and only disputed o
   same(rowsOf(told, 12).map((row) => row.views.length), [1, 1, 98]);
   same(columnsOf(told, 12).map((/** @type {any} */ one) => one.id), ["7"]);
 });
-
-Deno.test("the views of an older peer are shown, and none is called odd", () => {
-  const rows = rowsOf({ ...views(5, { 3: { 1: "dead" } }), opinion: undefined }, 12);
-  same(rows.map((row) => row.odd.size), [0, 0, 0, 0, 0]);
-});

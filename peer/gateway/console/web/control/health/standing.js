@@ -55,7 +55,7 @@ export function everybody() {
   const rates = new Map((states.value.requests?.nodes ?? []).map((/** @type {Peer} */ one) => [one.id, one]));
   return nodes.map((node) => {
     const peer = { ...node, .../** @type {Peer} */ (rates.get(node.id) ?? {}) };
-    // The rates can be older than the node. Their usage without a free space would look like an older peer's.
+    // The rates can be older than the node. Their usage without a free space would be judged by the capacity.
     if (node.used_bytes === null) peer.used_bytes = null;
     const before = last_used.get(peer.id);
     if (peer.used_bytes !== null && peer.used_bytes !== undefined) {

@@ -6,7 +6,7 @@
  * @typedef {{verb: string, peer: string, at: number, back?: number, whole?: number, moved?: {at: number, to: string}}} Broken */
 /** `after_s`: seconds since the failure; null if the step has not happened yet.
  * @typedef {{name: string, after_s: number | null}} Step */
-/** An entry of the journal. @typedef {{time: string, code: string, about?: string[], node: {name: string}}} Entry */
+/** An entry of the journal. @typedef {{time: string, code: string, about: string[], node: {name: string}}} Entry */
 
 /** What each act is called once it is done. @type {Record<string, (peer: string) => string>} */
 const MADE = {
@@ -23,7 +23,7 @@ const MADE = {
 export function steps(broken, journal, removed = false) {
   const { verb, peer, at, back, whole, moved } = broken;
   const disk = verb === "fill" || verb === "corrupt";
-  const is_about = (/** @type {Entry} */ one) => disk ? one.node.name === peer : one.about?.[0] === peer;
+  const is_about = (/** @type {Entry} */ one) => disk ? one.node.name === peer : one.about[0] === peer;
   /** @param {string} code */
   const noted = (code) => {
     const times = journal.filter((one) => one.code === code && is_about(one)).map((one) => Date.parse(one.time));

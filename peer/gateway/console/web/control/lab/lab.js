@@ -91,7 +91,7 @@ export function watch() {
         silent.value = false;
         if (!dev.value) return;
       } catch (error) {
-        if (!dev.value && error instanceof Problem && error.status !== 503) return; // peers of an earlier version do not know the request
+        if (!dev.value && error instanceof Problem && error.status !== 503) return; // asking again would not help
         silent.value = dev.value;
       }
       looked.value = now();

@@ -3,8 +3,8 @@
 import { localTimes } from "../../core/format.js";
 import { plain } from "../../core/plain.js";
 
-/** An entry as the API lists it. Peers of earlier versions send no `about`.
- * @typedef {{id: string, time: string, node: {id: string, name: string}, level: string, kind: string, code: string, message: string, about?: string[]}} Entry */
+/** An entry as the API lists it.
+ * @typedef {{id: string, time: string, node: {id: string, name: string}, level: string, kind: string, code: string, message: string, about: string[]}} Entry */
 /** `names`: the peers that report the event, the first one first. `id` stays the same when more peers report it.
  * @typedef {{id: string, at: number, level: string, kind: string, code: string, message: string, about: string[], names: string[]}} Folded */
 /** @typedef {{peer: string, level: string, words: string}} Wanted */
@@ -41,7 +41,7 @@ export function folded(entries) {
     if (known && at - known.at <= TOGETHER_MS && !known.names.includes(entry.node.name)) {
       known.names.push(entry.node.name);
       if (entry.message.length > known.message.length) known.message = entry.message;
-      if ((entry.about?.length ?? 0) > known.about.length) known.about = entry.about ?? [];
+      if (entry.about.length > known.about.length) known.about = entry.about;
       continue;
     }
     const one = {
@@ -51,7 +51,7 @@ export function folded(entries) {
       kind: entry.kind,
       code: entry.code,
       message: entry.message,
-      about: entry.about ?? [],
+      about: entry.about,
       names: [entry.node.name],
     };
     open.set(key, one);

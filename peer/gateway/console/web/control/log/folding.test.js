@@ -10,6 +10,7 @@ const entry = (second, name, message, level = "info") => ({
   kind: "membership",
   code: "peer_dead",
   message,
+  about: [],
 });
 
 Deno.test("an event that several peers report is one line, at the time of the first report", () => {

@@ -37,7 +37,7 @@ function bars(sizes, today) {
   ];
 }
 
-/** Hidden while the peer reports no sizes, as those of older versions do. */
+/** Hidden while the peer reports no sizes. */
 export function growth() {
   const room = () => states.value.cluster?.room ?? {};
   const sizes = () => room().daily_bytes ?? [];

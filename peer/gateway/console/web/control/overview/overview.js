@@ -32,8 +32,7 @@ const TODO_MOST = 4;
 const OLD_MS = 8_000;
 const QUESTIONS = ["Can people work?", "Is anything lost?", "May a machine fail?", "When is repair done?"];
 
-/** The state of the cluster in words, as the peers report it; null if it is not known yet. Peers of older versions may
- * report less.
+/** The state of the cluster in words, as the peers report it; null if it is not known yet.
  * @returns {Told | null} */
 const summary = () => states.value.cluster?.summary ?? null;
 
@@ -42,7 +41,7 @@ const isOld = () => heardAt.value > 0 && !paused.value && now.value - heardAt.va
 
 function titled() {
   if (isOld()) return "No peer answers";
-  return summary()?.title ?? (states.value.cluster ? "The peers report no summary" : "Asking the peers…");
+  return summary()?.title ?? "Asking the peers…";
 }
 
 const toldNow = () =>

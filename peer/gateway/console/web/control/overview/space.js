@@ -18,7 +18,7 @@ const row = (one) =>
     h("td", { class: "soft" }, withCommands(() => one.value.hint)),
   );
 
-/** Hidden while the peer sends no table, as those of older versions do. */
+/** Hidden while the peer sends no table. */
 export function space() {
   const table = () => states.value.cluster?.space;
   /** @returns {Row[]} */

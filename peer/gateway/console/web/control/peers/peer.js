@@ -11,7 +11,7 @@ import { copyable } from "../../ui/dialog.js";
 import { fail } from "../../ui/toast.js";
 import { drain, mayAct, remove, setCapacity, setZone, undrain } from "../ring/act.js";
 import { folded, LOOKS, sentence } from "../log/folding.js";
-import { isDown, standingOf, workStanding } from "../health/judged.js";
+import { isDown, standingOf } from "../health/judged.js";
 import { backButton, dev } from "../lab/lab.js";
 import { advice, everybody, heardOf, stateWord, usedBar } from "../health/standing.js";
 import { replaceDisk } from "./replace.js";
@@ -215,7 +215,7 @@ function workers(peer) {
   const { id } = peer.value;
   const all = derived(() =>
     (states.value.repair?.workers ?? []).filter(
-      (/** @type {Peer} */ one) => one.node.id === id && (workStanding(one).word !== "idle" || one.queue),
+      (/** @type {Peer} */ one) => one.node.id === id && (one.standing.word !== "idle" || one.queue),
     )
   );
   const row = (/** @type {{value: Peer}} */ one) =>
@@ -226,7 +226,7 @@ function workers(peer) {
       h(
         "td",
         {},
-        h("span", { class: () => `state ${workStanding(one.value).look}` }, () => workStanding(one.value).word),
+        h("span", { class: () => `state ${one.value.standing.look}` }, () => one.value.standing.word),
       ),
       h("td", { class: "number" }, () => (one.value.queue ? `${count(one.value.queue)} queued` : "")),
       h("td", { class: "wide" }, () =>

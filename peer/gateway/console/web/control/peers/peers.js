@@ -30,7 +30,7 @@ const SHORT_MOST = 12;
 /** With more rows, the first page shows a machine that is well in one. */
 const GROUPED_MOST = 8;
 
-/** The machines; none if the cluster is not judged by machine, or the peer that answers is older.
+/** The machines; none if the cluster is not judged by machine.
  * @returns {Peer[]} */
 const machines = () => states.value.cluster?.machines?.each ?? [];
 const roundTrips = () => states.value.cluster?.round_trips?.message ?? "";

@@ -6,7 +6,7 @@ import { states } from "../../link/events.js";
 
 /** @typedef {Record<string, any>} Told */
 
-/** Empty if the peer is too old to report them. @returns {Told[]} */
+/** Empty until the first rates have arrived. @returns {Told[]} */
 const mechanisms = () => states.value.requests?.self_healing ?? [];
 
 /** @param {{value: Told}} mechanism */

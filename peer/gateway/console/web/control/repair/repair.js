@@ -11,13 +11,13 @@ import { copyable, dialog, field } from "../../ui/dialog.js";
 import { menuButton } from "../../ui/menu-button.js";
 import { fail, toast } from "../../ui/toast.js";
 import { mayAct } from "../ring/act.js";
-import { kindOf, workStanding } from "../health/judged.js";
 import { selfHealing } from "./healing.js";
 import { WORK } from "./work.js";
 
 /** @typedef {Record<string, any>} Told */
 /** The workers of one kind, and how the peers judge them.
- * @typedef {{worker: string, ones: Told[], judged: ReturnType<typeof kindOf>}} Work */
+ * @typedef {{worker: string, ones: Told[], judged: Judged}} Work
+ * @typedef {{word: string, look: string, queue?: number, part?: number, left_s?: number, held_by?: string}} Judged */
 
 const NAMED_MOST = 3;
 
@@ -35,10 +35,11 @@ function kinds() {
   }
   const order = Object.keys(WORK);
   const place = (/** @type {string} */ worker) => (order.includes(worker) ? order.indexOf(worker) : order.length);
-  return [...found].map(([worker, ones]) => ({ worker, ones, judged: kindOf(states.value.repair ?? {}, ones) })).sort((
-    a,
-    b,
-  ) => place(a.worker) - place(b.worker));
+  const judged = (/** @type {string} */ worker) =>
+    states.value.repair?.kinds.find((/** @type {{worker: string}} */ kind) => kind.worker === worker);
+  return [...found]
+    .map(([worker, ones]) => ({ worker, ones, judged: judged(worker) }))
+    .sort((a, b) => place(a.worker) - place(b.worker));
 }
 
 /** Idle work is drawn without a colour. @param {{word: string, look: string}} standing */
@@ -214,7 +215,7 @@ function perPeer(work) {
       h(
         "td",
         {},
-        h("span", { class: () => `state ${lookOf(workStanding(one.value))}` }, () => workStanding(one.value).word),
+        h("span", { class: () => `state ${lookOf(one.value.standing)}` }, () => one.value.standing.word),
       ),
       h("td", { class: "number" }, () => progress(one.value.worker, one.value)),
       h("td", { class: "number wide" }, () => rate([one.value])),

@@ -336,12 +336,7 @@ function impact(one, plan) {
   const told = plan.told ?? {};
   const { question = "May another peer fail?", answer = "Not known" } =
     untracked(() => states.value.cluster)?.summary?.answers[2] ?? {};
-  const { afterwards, overfull } = told.outlook ??
-    {
-      afterwards: told.copies
-        ? "The peer that answers runs an older version, and does not say whether there is room."
-        : "",
-    };
+  const { afterwards, overfull } = told.outlook ?? {};
   const made = [told.copies ? copies(told.copies) : "", told.fragments ? counted(told.fragments, "fragment") : ""];
   return [
     told.outlook?.after ? terms(told.outlook) : "",

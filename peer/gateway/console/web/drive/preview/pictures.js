@@ -85,9 +85,9 @@ export async function picture(bucket, entry, size, signal) {
     blob = await fetched(bucket, entry, size, signal);
   } catch (error) {
     const { status } = /** @type {{status?: number}} */ (error);
-    if ((status !== 400 && status !== 415) || entry.size > ORIGINAL_BYTES[size]) throw error;
+    if (status !== 415 || entry.size > ORIGINAL_BYTES[size]) throw error;
     if (entry.shown === "film") throw error;
-    return original(bucket, entry).catch((failure) => Promise.reject(status === 415 ? error : failure));
+    return original(bucket, entry).catch(() => Promise.reject(error));
   }
   const url = URL.createObjectURL(blob);
   const made = await image(url, entry).finally(() => URL.revokeObjectURL(url));
