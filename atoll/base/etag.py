@@ -53,7 +53,7 @@ def chunks_in(etag: str) -> int | None:
 def etag_of_parts(etags: Sequence[str]) -> str:
     """The ETag of an object made of parts with these ETags: MD5 over the first 32 hex digits of each, as bytes.
 
-    The number of parts follows with a leading zero, so that older clients do not take it for a number of chunks.
+    The number of parts follows with a leading zero, so that clients do not take it for a number of chunks.
     """
     whole = md5(usedforsecurity=False)
     for etag in etags:

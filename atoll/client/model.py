@@ -22,8 +22,6 @@ VERSION, MARKER, TAGS = "x-atoll-version", "x-atoll-delete-marker", "x-atoll-tag
 CUT = "x-atoll-cut"
 STORAGE_CLASS = "x-atoll-storage-class"
 NEEDS_KEY = "x-atoll-needs-key"
-RESERVED = "atoll-http-"
-"""Metadata whose name begins with this is an HTTP header. Peers of the first release return it like other metadata."""
 DESCRIBED = ("cache_control", "content_disposition", "content_encoding", "content_language", "expires")
 """The fields of ObjectInfo that are HTTP headers."""
 
@@ -52,13 +50,8 @@ class Record:
         """Make a record from the API's JSON. A missing field gets its default, or else is empty. If the first field is
         missing, raises KeyError."""
         limits = entry.get("limits") or {}
-        entry = {**entry, **cls._implied(entry), **{name: limits.get(key) for name, key in _LIMITS.items()}}
+        entry = {**entry, **{name: limits.get(key) for name, key in _LIMITS.items()}}
         return cls(**{name: one.read(entry) for name, one in cls._described().items()})
-
-    @staticmethod
-    def _implied(entry: Mapping[str, Any]) -> dict[str, Any]:
-        """The fields whose absence means something other than their default."""
-        return {}
 
     def to_json(self) -> dict[str, Any]:
         """The fields for JSON, as the API has them."""
@@ -176,11 +169,7 @@ class ObjectInfo:
             for name, value in headers.items()
             if name.startswith(META_PREFIX)
         }
-        described: dict[str, str | None] = {}
-        for field_name in DESCRIBED:
-            header = field_name.replace("_", "-")
-            hidden = metadata.pop(RESERVED + header, None)
-            described[field_name] = headers.get(header, hidden)
+        described = {name: headers.get(name.replace("_", "-")) for name in DESCRIBED}
         if (disposition := described["content_disposition"]) and _is_made(disposition, key):
             described["content_disposition"] = None
         return cls(

@@ -1,7 +1,6 @@
 """The metadata map in an object's head: the user's own entries, and headers that describe the content.
 
-The headers are in the same map, under reserved names, because peers of earlier releases reject heads with additional
-fields. Those peers show them as x-atoll-meta-atoll-http-NAME.
+The headers are in the same map, under reserved names such as atoll-http-expires.
 """
 
 from __future__ import annotations

@@ -72,10 +72,6 @@ class UserInfo(Record):
 
     _IF_SET = ("policies", "groups", "confined", "sso", "warning", "lapsed")
 
-    @staticmethod
-    def _implied(entry: Mapping[str, Any]) -> dict[str, Any]:
-        return {"role": entry.get("role") or "user"}
-
 
 @dataclass(frozen=True, slots=True)
 class TenantInfo(Record):
@@ -138,10 +134,6 @@ class KeyInfo(Record):
         "policies", "policy", "made_by", "secret_key", "lapsed", "last_used", "last_used_exact", "unused_since",
     )  # fmt: skip
     _READ_ONLY = ("warning",)
-
-    @staticmethod
-    def _implied(entry: Mapping[str, Any]) -> dict[str, Any]:
-        return {"unlock": entry.get("unlock", entry.get("grants") is None)}
 
 
 @dataclass(frozen=True, slots=True)

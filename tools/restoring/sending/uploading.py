@@ -36,7 +36,7 @@ SMALL_BYTES = 1 << 20
 GROUP_JOBS = 4
 """The number of groups that are uploaded at once."""
 GROUP_PAUSE_S = 30.0
-"""How long no group is sent after one has failed as a whole, as at a peer of 0.35."""
+"""How long no group is sent after one has failed as a whole, such as at a proxy that limits a body's size."""
 MAX_GROUPED_VERSIONS = 10
 """Of one key. A group has up to 100 keys, and a step up to 1,000 entries."""
 
