@@ -382,11 +382,10 @@ groups:
           description: Objects stored through this peer get wrong times. Check its time synchronisation.
           runbook: docs/troubleshoot.md#health-codes
       - alert: AtollCertificate
-        # Peers before 0.29 export no lifetime, so only the 14 days apply to them.
         expr: >-
           atoll_tls_certificate_unusable > 0 or (
           atoll_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
-          unless atoll_tls_certificate_expiry_timestamp_seconds - time() >= atoll_tls_certificate_lifetime_seconds / 4)
+          and atoll_tls_certificate_expiry_timestamp_seconds - time() < atoll_tls_certificate_lifetime_seconds / 4)
         for: 10m
         labels: {severity: warning}
         annotations:

@@ -277,7 +277,7 @@ class ShardDigest(Record):
 
 class Scan(Request[Items[Array]], code=SCAN):
     """Asks for the `ShardRows` or `ShardDigest` of each shard, by `mode` (scan.py). `walk`: how many rows of a shard the
-    owner may read, tombstones included; 0: the request comes from format level 1, and tombstones are sent."""
+    owner may read, tombstones included; with 0, tombstones are sent."""
 
     prefixes: Annotated[Sequence[bytes], f.many(f.data(f.PREFIX_BYTES, f.PREFIX_BYTES))]
     start: f.Key
@@ -300,8 +300,7 @@ class SeekOk(Record, code=OK):
 class Seek(Request[SeekOk], code=SEEK):
     """From format level 7 on. `prefixes` are of one table and bucket; rows are sent for the first `with_rows`. The answer
     ends after `limit` objects and folders, or after `objects` objects. The three fields after `gate` are a `seek.View`.
-    `packed`, from format level 15 on: tombstones are sent apart from the other entries. `digests`: many
-    tombstones may be replaced by digests."""
+    `digests`: many tombstones may be replaced by digests."""
 
     prefixes: Annotated[Sequence[bytes], f.many(f.data(f.PREFIX_BYTES, f.PREFIX_BYTES), least=1)]
     with_rows: f.Count
@@ -313,7 +312,7 @@ class Seek(Request[SeekOk], code=SEEK):
     prefix_bytes: f.Count
     delimiter: f.Key
     markers: f.Flag
-    packed: f.Flag = False
+    packed: f.Flag  # always true: without it, 0.36 sends tombstones among the other entries
     digests: f.Flag = False
 
 
@@ -716,8 +715,8 @@ class Wake(Request[WakeOk], code=WAKE, grows=True):
 class ClockOk(Record, code=OK):
     own_us: int
     trusted_us: int | None
-    is_set_back: bool = False
-    misdated: Sequence[Sequence[int]] | None = None  # each a `Misdated`
+    is_set_back: bool
+    misdated: Sequence[Sequence[int]]  # each a `Misdated`
 
 
 class Clock(Request[ClockOk], code=CLOCK, grows=True):
@@ -812,7 +811,6 @@ class BackupPull(Request[BackupPullOk], code=BACKUP_PULL, grows=True):
     number: f.Count
     scope: Annotated[str, f.text]
     complete_us: f.Count
-    accepts_saved: f.Flag = False  # always true: without it, 0.35 continues no saved journal
 
 
 class BackupSync(Request[Items[Array]], code=BACKUP_SYNC, grows=True):

@@ -1,7 +1,7 @@
 """Lets requests wait for disks that spin up, without lengthening the deadline of any round or transfer.
 
 A member whose disk has been idle for long enough to be asleep says so in gossip. Only such members are ever sent WAKE, so
-nothing here applies to disks in use, or to peers of earlier versions.
+nothing here applies to disks in use.
 
 SPIN-1  A write first wakes its members' idle disks, and waits for them. Then it runs as usual, so its accepts are as
     prompt as ever (JOURNAL-2), and it needs no fallback or hint.

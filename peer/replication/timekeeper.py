@@ -175,7 +175,7 @@ class Timekeeper:
         call(self._replica.send, member, messages.Clock.of(message), deadline_s, got)
 
     def _note(self, member: str, reply: ClockOk, *, is_sibling: bool) -> None:
-        self._clocks.setbacks.learn(reply.misdated or ())
+        self._clocks.setbacks.learn(reply.misdated)
         before = self._readings.pop(member, None)
         now = _Reading(self._clocks.offset(reply.own_us), self._env.now(), reply.is_set_back)
         self._readings[member] = now

@@ -56,7 +56,7 @@ from ring.placement import place
 log = logging.getLogger(__name__)
 
 JOIN_LEVEL = 1
-"""The format level in every JOIN message. Seeds of 0.35.0 admit no other. The level that the
+"""The format level in every JOIN message. Seeds of 0.36 admit no other. The level that the
 joining peer supports is in its hello; a ring of a higher level refuses the peer by that."""
 JOIN_FOR_S = 30.0
 JOIN_PAUSE_S = 0.3

@@ -11,7 +11,7 @@
    Faults: every request may stop, or stall for any time, between two steps. Clocks decide nothing here, so a try may count
    as abandoned at any moment.
    Constants: the requests, COMPLETIONS (1 or 2), PART, ABORT and UPKEEP; the TRIES that completions may begin; the WRITES of
-   other clients to the key; one PURGE; and RELEASED, with which the second completion runs on a peer of 0.35.0.
+   other clients to the key; and one PURGE.
 
    Simplifications:
    - Each change of a register is one step. outcomes.pml justifies that, with `follows` and `began`.
@@ -124,7 +124,7 @@ inline begin_try() {
 #define MINE         tries[seen.tried]
 #define IS_FORGOTTEN (TOO_SHORT(MINE.since) || floor >= MINE.began)
 
-proctype Complete(byte named; bool is_released) {
+proctype Complete(byte named) {
     Row seen;
     mtype:answer outcome;
     byte read_at, runs;
@@ -142,7 +142,7 @@ run_again:
         :: row.state == OPEN && last_try < TRIES -> begin_try()
         :: row.state == COMPLETING ->
             read_row(); is_exclusive = false; read_at = 0;
-            WHEN(MINE.parts != named && ON(COMPLETE_5_JOIN) && !is_released, goto interrupted);
+            WHEN(MINE.parts != named && ON(COMPLETE_5_JOIN), goto interrupted);
             write_row(COMPLETING); read_row()
         fi
     }
@@ -150,7 +150,7 @@ commit:
     atomic {
         WHEN(NAMES(MINE.made_at), goto done);
         WHEN(IS_FORGOTTEN, goto follow_newest);
-        WHEN(ON(COMPLETE_2) && NAMES(MINE.cancelled_at), WHEN(is_released, goto reopen); goto interrupted);
+        WHEN(ON(COMPLETE_2) && NAMES(MINE.cancelled_at), goto interrupted);
         if
         :: goto refused  /* a condition, a quota, or no majority */
         :: assert(!made_of && !abort_answered && !MINE.called_unmade);
@@ -162,32 +162,23 @@ commit:
 done:
     atomic {  /* If the object is gone, the answer is the head that this request has built. */
         WHEN(object, goto find_result);
-#ifdef RELEASED
-        goto stop  /* The peer of 0.35.0 may have joined with other parts. */
-#else
         goto succeed
-#endif
     }
 follow_newest:
     read_at = changes;
     atomic {
         if
         :: REQUIRE(COMPLETE_1, is_exclusive && UNCHANGED) && IS_SAME_TRY -> last_try < TRIES -> begin_try(); goto commit
-        :: else -> read_at = 0; WHEN(!is_released, goto interrupted)
+        :: else -> read_at = 0; goto interrupted
         fi
     }
-    atomic { IS_SAME_TRY -> write_row(GONE) }  /* 0.35.0 does without `settle`, here and at `reopen` */
-    atomic { cancel() }
-    goto stop;
-reopen:
-    atomic { IS_SAME_TRY -> write_row(OPEN); goto stop }
 interrupted:
     WHEN(IS_SAME_TRY, settle());
     goto run_again;
 refused:
     atomic { WHEN(REQUIRE(COMPLETE_1, is_exclusive && UNCHANGED) && IS_SAME_TRY, write_row(OPEN)) }
 find_result:
-    atomic { WHEN(!object || ON(COMPLETE_5_ANSWER) && object != named || is_released, goto stop) }
+    atomic { WHEN(!object || ON(COMPLETE_5_ANSWER) && object != named, goto stop) }
 succeed:
     atomic {
         assert(made_of == named);
@@ -269,12 +260,8 @@ init {
     atomic {
         row.state = OPEN;
         EITHER(purged_at = 1; is_tombstone = true, skip);  /* The key is new, or it has an object. */
-        run Complete(OLD, false);
-#ifdef RELEASED
-        run Complete(SECOND, true);
-#else
-        WHEN(COMPLETIONS > 1, run Complete(SECOND, false));
-#endif
+        run Complete(OLD);
+        WHEN(COMPLETIONS > 1, run Complete(SECOND));
 #ifdef PART
         run Part();
 #endif

@@ -254,7 +254,7 @@ class Certificate(TypedDict):
     not_after: Annotated[str, about(format="date-time")]
     expires_in_s: int
     """The seconds until the certificate expires, by this peer's clock."""
-    lifetime_s: NotRequired[int]
+    lifetime_s: int
     """The length of the certificate's own validity, regardless of its issuer's."""
     fingerprint: Fingerprint
     """SHA-256 of the certificate."""

@@ -181,7 +181,7 @@ class StanceReport(TypedDict):
 
 
 class AlertReport(StanceReport):
-    later: NotRequired[StanceReport]
+    later: StanceReport
     """For reminders, and the faults that are not in `ORIGINAL_CODES` (ALERT-9)."""
 
 

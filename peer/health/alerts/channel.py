@@ -1,7 +1,7 @@
 """The two notifiers that a peer runs for each receiver of alerts, and the weekly reminder. Does no I/O.
 
 A notifier decides when to send, and shares its record of the reported faults with the other peers. There are two because
-0.35 stores and exchanges both records, and reports a fault as resolved if it finds it in the wrong one. The *original*
+0.36 stores and exchanges both records, and reports a fault as resolved if it finds it in the wrong one. The *original*
 notifier handles ORIGINAL_CODES, and the *extended* one all other faults, and the reminders.
 
 ALERT-9  No fault is in the record of a version that cannot detect it.
@@ -22,7 +22,7 @@ ORIGINAL_CODES: Final = frozenset(
         "requests_failing", "restore_stopped", "unavailable",
     }
 )  # fmt: skip
-"""As in 0.35. Never add one."""
+"""As in 0.36. Never add one."""
 
 
 class Channel:

@@ -93,7 +93,7 @@ class Alerts:
         reports: dict[str, AlertReport] = {}
         for id, channel in self._channels.items():
             original, extended = channel.notifiers
-            # "later" is the protocol's name for the extended notifier, which later versions added.
+            # "later" is the protocol's name for the extended notifier.
             reports[id] = {**_encode_state(original), "later": _encode_state(extended)}
         return reports
 
@@ -254,7 +254,7 @@ class Alerts:
         return True
 
     def _update_predecessors(self, snapshot: Snapshot) -> None:
-        # A predecessor must run every notifier that this peer runs.
+        # A predecessor must have every receiver that this peer has.
         by_notifier: list[dict[str, NotifierState]] = [  # each is keyed by member id
             states for receiver in self.receivers for states in _states_of_others(snapshot, receiver)
         ]
@@ -374,7 +374,5 @@ def _states_of_others(
         if member != snapshot.me and (report := info.get("alerts", {}).get(receiver.id))
     }
     original = {member: _decode_state(report) for member, report in reports.items()}
-    extended = {
-        member: _decode_state(report["later"]) for member, report in reports.items() if "later" in report
-    }
+    extended = {member: _decode_state(report["later"]) for member, report in reports.items()}
     return original, extended

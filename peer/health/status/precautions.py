@@ -80,13 +80,12 @@ def _kept_after_override(peer: Member, folders: list[str], sudo: str) -> str:
 
 def alert_summary(snapshot: Snapshot) -> AlertSummary | None:
     """None if no answering peer has a receiver of alerts."""
-    # A peer reports two states of delivery for each receiver. The second, under "later", is for reminders and for kinds of
-    # alerts that were added in later versions.
+    # A peer reports the states of two notifiers for each receiver, the second under "later" (ALERT-9).
     states = [
         (receiver, state)
         for peer in snapshot.answering
         for receiver, report in snapshot.info(peer.id).get("alerts", {}).items()
-        for state in (report, report.get("later", report))
+        for state in (report, report["later"])
     ]
     if not states:
         return None

@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-import math
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from ipaddress import ip_address, ip_network
@@ -111,7 +110,7 @@ def _certificate(peer: _Peer) -> Reason | None:
         warning = texts.certificate_expired(peer.name, last_day)
     elif address := certificate.get("lacks"):  # the machine has a new address, which it does not name
         warning = texts.certificate_lacks_address(peer.name, address)
-    elif expires_soon(left_s, certificate.get("lifetime_s", math.inf)):
+    elif expires_soon(left_s, certificate["lifetime_s"]):
         warning = texts.certificate_expires(peer.name, last_day, left_s)
     else:
         return None

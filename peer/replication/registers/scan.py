@@ -5,7 +5,7 @@ range, tombstones included. Requests are batched by peer. If an owner is late, a
 digests differ or too few owners answer, all owners are asked for rows. A key whose newest value is not held by a
 majority is then read as a register before it is listed.
 
-From format level 2 on, owners **walk**: the owner that sends rows leaves out the tombstones, and adds a digest of all
+In the first round, owners **walk**: the owner that sends rows leaves out the tombstones, and adds a digest of all
 rows that it read. So one page can skip thousands of tombstones. Each costs an owner about a microsecond, and no
 traffic.
 
@@ -586,7 +586,7 @@ class Scans:
             return True
         answer = shard.rows
         assert answer is not None
-        expected = answer.truncated, answer.last, answer.digest or digest_of(answer.rows)
+        expected = answer.truncated, answer.last, answer.digest
         return all((other.truncated, other.last, other.digest) == expected for other in shard.digests)
 
     async def _merge(self, shards: list[_Shard], bound: bytes | None, limit: int, gate: int) -> Page:

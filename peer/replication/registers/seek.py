@@ -14,7 +14,7 @@ SEEK-3  A folder is listed if a majority holds one of its witnesses under the ne
     then do not matter. Otherwise the page ends at its first witness, up to which no owner has skipped; if that leaves the
     page empty, it is listed from the rows.
 SEEK-4  An object is listed from a row that is intact and has the ballot of its entry. Otherwise it is read as a register.
-SEEK-5  From format level 15 on, an owner packs each shard's tombstones into one string. If all answers for a shard have the
+SEEK-5  An owner packs each shard's tombstones into one string. If all answers for a shard have the
     same string, its keys are deleted. Otherwise they are unpacked, and compared like the other entries.
 SEEK-6  An owner that finds many tombstones and no full page sends a digest of each string, if
     the request allows it. Equal digests count as equal strings. Otherwise the coordinator asks again (`DigestsDiffer`).
@@ -236,7 +236,7 @@ class _Found:
         self._view = View(request.prefix_bytes, request.delimiter, request.markers)
         self._shards = {prefix[SHARD_IN_ROW_KEY] for prefix in request.prefixes}
         self._tombstones: dict[bytes, dict[bytes, bytes]] = defaultdict(dict)
-        """By shard, if they are to be packed."""
+        """By shard."""
         self._remaining = request.limit
         self.entries: dict[bytes, bytes] = {}
         self.objects: list[bytes] = []
@@ -250,7 +250,7 @@ class _Found:
     def add(self, batch: Iterable[tuple[bytes, bytes]]) -> int:
         """Take entries until the page is full. Return how many were examined, which skipped ones are not."""
         # Read once, because the loop runs for each key of each listing.
-        packs_tombstones, max_objects = self._request.packed, self._request.objects
+        max_objects = self._request.objects
         shown, has_folders = self._view.shown, bool(self._view.delimiter)
         examined = 0
         for key, entry in batch:
@@ -261,7 +261,7 @@ class _Found:
             if (shard := entry[SHARD_IN_ENTRY]) not in self._shards:
                 continue
             self.size += len(key) + len(entry)
-            if (kind := entry[KIND_AT]) == GONE and packs_tombstones:
+            if (kind := entry[KIND_AT]) == GONE:
                 self._tombstones[shard][key] = entry
                 continue
             self.entries[key] = entry

@@ -277,13 +277,11 @@ def backup(state: str, behind_s: str) -> dict[str, str]:
     }
 
 
-def certificate(peer: str, left_days: float, lifetime_days: float | None) -> dict[str, str]:
-    """Peers before 0.29 export no lifetime."""
+def certificate(peer: str, left_days: float, lifetime_days: float) -> dict[str, str]:
     days = {"expiry_timestamp": left_days + 3 / 24, "lifetime": lifetime_days}
     return {
         f'atoll_tls_certificate_{name}_seconds{{peer_name="{peer}"}}': f"{value * 86_400:.0f}+0x40"
         for name, value in days.items()
-        if value
     }
 
 
@@ -331,10 +329,9 @@ STORIES: list[tuple[dict[str, str], list[str]]] = [
     ({'atoll_backup_behind_seconds{backup="a"}': "3+0x10"}, ["AtollBackupRemoved"]),
     (conditions("reason", "restore_stopped"), ["AtollRestoreStopped"]),
     (conditions("warning", "backup_held", "backup_damaged"), ["AtollBackupDamaged", "AtollBackupHeld"]),
-    (certificate("a", 10, 30) | certificate("b", 15, 90) | certificate("old", 15, None), []),
+    (certificate("a", 10, 30) | certificate("b", 15, 90), []),
     (certificate("a", 7, 30), ["AtollCertificate"]),
     (certificate("a", 13, 90), ["AtollCertificate"]),
-    (certificate("a", 10, 30) | certificate("old", 13, None), ["AtollCertificate"]),
     (
         certificate("a", 10, 30) | {'atoll_tls_certificate_unusable{peer_name="a"}': STEADY},
         ["AtollCertificate"],

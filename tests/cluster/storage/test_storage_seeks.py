@@ -88,7 +88,7 @@ def test_a_listing_reads_about_what_it_returns(tmp_path: Path, record_property) 
         ("a full page", b"5/", b"", 1001, 1001),
     ]:
         end = prefix + b"\xff"
-        ask = Seek(0, PREFIXES, 64, prefix, end, limit, limit, 0, len(prefix), delimiter, False)
+        ask = Seek(0, PREFIXES, 64, prefix, end, limit, limit, 0, len(prefix), delimiter, False, True)
         pages, answer = pages_read(path, walk, ask, lambda: False)
         by_rows, _ = pages_read(
             path, read_shards, Scan(0, PREFIXES, prefix, end, min(limit, 31), 0, ROWS, 125)
@@ -112,7 +112,7 @@ def test_a_flipped_bit_in_a_key_of_the_index_hides_no_entry(tmp_path: Path, at: 
         writer.write([[(INDEX_TABLE, *entry) for entry in entries]])
         writer.finish_checkpoint()
     ranges = [(b"", b"", b""), (b"", b"", b"/"), *((key, b"5/", b"") for key in names[::7])]
-    asks = [Seek(0, PREFIXES, 0, start, end, 999, 999, 0, 0, by, False) for start, end, by in ranges]
+    asks = [Seek(0, PREFIXES, 0, start, end, 999, 999, 0, 0, by, False, True) for start, end, by in ranges]
 
     def answers() -> list:
         with closing(connections.reader(path, OPTIONS)) as db:

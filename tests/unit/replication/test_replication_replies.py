@@ -39,7 +39,7 @@ RELEASED: dict[type[Record], tuple[str, str, str]] = {
     m.KeyUseOk: ("00", "days began_us gap_us", ""),
     m.TraceOk: ("00", "series newest dropped lines", ""),
     m.KeysOk: ("00", "in_use top is_settled problem", ""),
-    m.ClockOk: ("00", "own_us trusted_us", "is_set_back misdated"),
+    m.ClockOk: ("00", "own_us trusted_us is_set_back misdated", ""),
     m.BackupPullOk: ("00", "entries journal number end", ""),
     m.BackupSetOk: ("00", "http_status code text", ""),
     m.Conflict: ("01", "ballot", ""),
@@ -83,9 +83,14 @@ def test_only_defaults_at_the_end_are_left_out() -> None:
     assert copy.copy(m.ClockOk(7, None, False, ())) == (0, 7, None, False, ())
 
 
-def test_fields_that_an_older_peer_lacks_have_their_defaults() -> None:
-    reply = m.Clock.reply_in([0, 7, None])
-    assert isinstance(reply, m.ClockOk) and (reply.is_set_back, reply.misdated) == (False, None)
+def test_fields_that_were_left_out_have_their_defaults() -> None:
+    reply = m.Info.reply_in([0, {}])
+    assert isinstance(reply, m.InfoOk) and (reply.about, reply.delta) == ("", b"")
+
+
+def test_a_pull_of_0_36_is_understood_despite_its_further_field() -> None:
+    pull = m.BackupPull(1, 2, 3, "scope", 4)
+    assert m.decode([*pull, True]) == pull
 
 
 @pytest.mark.parametrize("status", [99, "?", [], None])

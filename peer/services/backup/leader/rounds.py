@@ -81,9 +81,7 @@ class JournalReader:
         end = None
         for _ in range(MAX_PAGES_PER_ROUND):
             cursor = self._claims.journals.cursors.get(member, Cursor())
-            message = messages.BackupPull(
-                epoch_tag, *cursor, self._scope, self._claims.complete_us, accepts_saved=True
-            )
+            message = messages.BackupPull(epoch_tag, *cursor, self._scope, self._claims.complete_us)
             reply = await answer_of(self._env, self._replica.send, member, message, PULL_TIMEOUT_S)
             try:
                 if isinstance(reply, Stale):  # the member knows a newer ring

@@ -1,5 +1,4 @@
-"""The id of a client's request is sent with every message that the request causes, and with no others. Old peers do not get
-it."""
+"""The id of a client's request is sent with every message that the request causes, and with no others."""
 
 from __future__ import annotations
 

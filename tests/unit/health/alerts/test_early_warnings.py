@@ -26,7 +26,7 @@ def on_peer(cluster: FakeReports, name: str, **more: Any) -> None:
 
 def certificate(days: float, **more: Any) -> dict[str, Any]:
     told = {"mode": "files", "names": ["nas.test"], "not_after": "2027-01-28T00:00:00Z", "problem": ""}
-    return told | {"expires_in_s": days * DAY_S, **more}
+    return told | {"expires_in_s": days * DAY_S, "lifetime_s": 90 * DAY_S, **more}
 
 
 @pytest.mark.parametrize(

@@ -89,7 +89,7 @@ def test_a_silent_member_holds_back_a_stop() -> None:
 
 def test_the_last_machine_with_a_valid_certificate_may_not_stop() -> None:
     world = Machines(1, 1, 1)
-    expired = {"tls": {"names": ["nas"], "expires_in_s": -1.0}}
+    expired = {"tls": {"names": ["nas"], "expires_in_s": -1.0, "lifetime_s": 86_400}}
     world.more = {"m1-1": expired, "m2-1": expired}
     assert may_stop(world, "m2") and not may_stop(world, "m3")
 

@@ -118,11 +118,11 @@ async def test_each_peer_flushes_once_even_if_it_writes_late(request: Request) -
 
 
 @in_each_form
-async def test_an_earlier_peer_syncs_at_once_and_is_not_asked(request: Request) -> None:
-    earlier = request.stores[1].peer
-    request.world.network.unlinked.add(earlier.id)
+async def test_a_peer_without_a_connection_syncs_at_once_and_is_not_asked(request: Request) -> None:
+    unlinked = request.stores[1].peer
+    request.world.network.unlinked.add(unlinked.id)
     believe_dead(request.world, request.stores[2])
-    with request.world.lost(CONFIRM, to=earlier) as asked:
+    with request.world.lost(CONFIRM, to=unlinked) as asked:
         await request.write()
         assert request.durable()[:2] == [0, 3]
         await request.confirm()
@@ -320,15 +320,15 @@ def test_fragments_are_confirmed_only_if_they_survive_the_loss_of_a_machine() ->
     simulate_coded(scenario, "3+3", 6, disks=2)
 
 
-def test_a_repair_lists_the_fragments_to_confirm_and_has_an_earlier_peer_sync() -> None:
-    async def scenario(world: SimPeers, first: Store, earlier: Store, newer: Store) -> None:
-        world.network.unlinked.add(earlier.peer.id)
+def test_a_repair_lists_the_fragments_to_confirm_and_has_a_peer_without_a_connection_sync() -> None:
+    async def scenario(world: SimPeers, first: Store, unlinked: Store, linked: Store) -> None:
+        world.network.unlinked.add(unlinked.peer.id)
         fragments, unconfirmed = first.chunks.fragments, list[Written]()
         with await first.pool.take(30) as lease:
             lease.fill(DATA)
             await fragments.spread(lease, name_of(DATA), ATTEMPT, b"back", [1, 2], unconfirmed=unconfirmed)
-        assert [write.member for write in unconfirmed] == [newer.peer.id]
-        assert earlier.peer.disk.tables["fragment_refs"] and not await fragments.confirm_writes(unconfirmed)
+        assert [write.member for write in unconfirmed] == [linked.peer.id]
+        assert unlinked.peer.disk.tables["fragment_refs"] and not await fragments.confirm_writes(unconfirmed)
 
     simulate_coded(scenario, "2+1", 3)
 

@@ -476,7 +476,7 @@ def test_a_delimiter_that_is_longer_than_any_key_makes_no_folders() -> None:
 
 def ask(**fields) -> seek.messages.Seek:
     prefixes = tuple(map(SPACE.prefix, range(4)))
-    return seek.messages.Seek(0, prefixes, 4, b"", b"", 1001, 1001, 0, 0, b"", False)._replace(**fields)
+    return seek.messages.Seek(0, prefixes, 4, b"", b"", 1001, 1001, 0, 0, b"", False, True)._replace(**fields)
 
 
 def test_an_answer_fits_a_message_and_a_late_one_ends_early() -> None:
