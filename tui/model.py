@@ -1,6 +1,6 @@
 """The cluster and its peers as they are drawn, and formats for numbers: pure functions, no I/O, no clock.
 
-What was not reported is shown as a dash or as unknown, never as zero or as healthy: the answer of an older or half-started
+What was not reported is shown as a dash or as unknown, never as zero or as healthy: the answer of a half-started
 peer must not make the cluster look better than it is.
 """
 

@@ -315,8 +315,7 @@ def test_a_ring_change_shows_moving_partitions_and_both_owner_sets_until_it_ends
 
 
 def test_partitions_whose_chunks_are_copied_after_the_change_count_as_moving() -> None:
-    """Goal: partitions whose chunks are still being copied after the change count as moving. If the peer's version does not
-    report progress the page says so."""
+    """Goal: partitions whose chunks are still being copied after the change count as moving."""
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         await shown(app, pilot, "3")
@@ -325,10 +324,6 @@ def test_partitions_whose_chunks_are_copied_after_the_change_count_as_moving() -
         assert "0 of 512 partitions have moved" in screen(app)
         await tell(app, pilot, Event("ring", wide_ring(pending=draining(range(128))["pending"])))
         assert "384 of 512 partitions have moved" in screen(app) and "moving 128" in screen(app)
-        silent = draining(range(0))
-        del silent["pending"]
-        await tell(app, pilot, Event("ring", silent))
-        assert "does not report the progress" in screen(app)
 
     play(events(), story, size=(120, 30))
 
@@ -578,21 +573,17 @@ def test_m_pages_through_chunks_and_a_failed_refresh_shows_the_age_of_the_lookup
 
 
 def test_each_kind_of_lookup_without_chunks_has_its_own_text() -> None:
-    """Goal: a lookup of a bucket, a missing object, an object without chunks, or an incomplete answer has its own text
-    each."""
-    older = answer()
-    del older["object"]
+    """Goal: a lookup of a bucket, a missing object, or an object without chunks has its own text each."""
     empty = answer(object={"size": 5, "etag": "e", "chunks": [], "next": None})
 
     def words(told: dict[str, Any]) -> str:
         return summary(found_of(told), unicode=True)[0]
 
     assert words(answer(key=None, object=None)) == "bucket photos: its first rows are in partition 1,234"
-    assert "does not report chunks" in words(older)
     assert "there is no such object" in words(answer(object=None))
     assert "5 B beside its metadata, no chunks" in words(empty)
     assert "a\\x1bb" in words(answer(key="a\x1bb"))
-    rows = rows_of(found_of(older), {}, unicode=False)
+    rows = rows_of(found_of(answer(object=None)), {}, unicode=False)
     assert [row.what for row in rows] == ["owner 1", "owner 2", "owner 3"]
     assert not any(row.exists for row in rows)
 

@@ -34,7 +34,6 @@ MAX_NAME_WIDTH = 16
 MIN_GRID_WIDTH = 18
 CAPTION = "its view of peer"
 ITSELF = "\\"
-NO_VIEW = {False: "does not answer", True: "reports no view"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -248,7 +247,7 @@ class Matrix(ScrollView, can_focus=True):
             at = " " if not is_current else "_"
             return [
                 *cells,
-                (f"{NO_VIEW[view.get('answers', False)]}{at}", "yellow reverse" if is_current else "yellow"),
+                (f"does not answer{at}", "yellow reverse" if is_current else "yellow"),
             ]
         step = self._step
         for column in self._visible_columns(shown):

@@ -83,7 +83,7 @@ def figure(title: str, width: int, keep: int, text_of: Callable[[Rates], str]) -
 
 
 def resource_columns(rates: Rates, keep: int) -> list[Column[PeerRow]]:
-    """Empty if the peer that answers is too old to send these figures."""
+    """Empty while no peer has reported these figures."""
     if not memory_text(rates):
         return []
     return [

@@ -162,8 +162,7 @@ class Gossip(Page):
         if observer["id"] == member:
             return Text.assemble(self._legend(), f"  {ITSELF} itself")
         if observer["believes"] is None:
-            reason = "does not report its view" if observer.get("answers") else "does not answer"
-            return Text(f"{observer_name} {reason}: its view of {name} is not known", style="yellow")
+            return Text(f"{observer_name} does not answer: its view of {name} is not known", style="yellow")
         state = belief(observer, member) or "unknown"
         text = Text(f"{observer_name} considers {name} ")
         text.append(state_word(state), style=f"bold {LOOKS[state].colour}")

@@ -39,9 +39,7 @@ def summary(lookup: Lookup, *, unicode: bool) -> tuple[str, str]:
     if lookup["key"] is None:
         return f"bucket {bucket}: its first rows are in partition {partition}", ""
     where = f"{bucket}/{clean_name(lookup['key'], unicode=unicode)}: partition {partition}"
-    if "object" not in lookup:
-        return f"{where}; the peer that answered does not report chunks", "yellow"
-    if (stored := lookup["object"]) is None:
+    if (stored := lookup.get("object")) is None:
         return f"{where}; there is no such object", "yellow"
     size, chunks = size_words(stored.get("size")), stored["chunks"]
     if not chunks:

@@ -211,8 +211,7 @@ class Ring(Page):
         total = len(self._ranking.pending.union(self._moves))
         if not self._moves or table.seats is not None:  # not all moves are known
             total = max(total, self._peak_pending)
-        pending = len(self._ranking.pending) if "pending" in state.ring else None
-        text = progress(total, pending, joint=joint, unicode=self.unicode)
+        text = progress(total, len(self._ranking.pending), joint=joint, unicode=self.unicode)
         return text.append(f"\n{self._transfers}".rstrip())
 
     def _draw_about(self) -> None:

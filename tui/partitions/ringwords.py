@@ -59,13 +59,8 @@ def legend(counts: Counts, overcount: int, *, digits: bool, catching_up: bool) -
     return text
 
 
-def progress(total: int, pending: int | None, *, joint: bool, unicode: bool) -> Text:
-    """The progress of a ring change (`joint`), or of the chunks that move after it. `pending` is None if unreported."""
-    if pending is None:
-        return Text(
-            f"owners of {total:,} partitions change; the peer that answers does not report the progress",
-            style="yellow",
-        )
+def progress(total: int, pending: int, *, joint: bool, unicode: bool) -> Text:
+    """The progress of a ring change (`joint`), or of the chunks that move after it."""
     done = max(0, total - pending)
     filled = BAR * done // total if total else BAR
     bar = ("█" * filled + "░" * (BAR - filled)) if unicode else f"[{'#' * filled}{'.' * (BAR - filled)}]"

@@ -1,6 +1,6 @@
 """The answers under /v1/cluster, and the events of /v1/events. The API's description is generated from them.
 
-A field is required if this version always sends it. The answer of an older peer may lack it.
+A field is required if every peer that can run in the cluster always sends it.
 """
 
 from collections.abc import Mapping
@@ -124,7 +124,7 @@ class DatabaseDisk(TypedDict):
     """The free space, without the reserve for deletions."""
     full: bool
     """Whether the peer refuses new data only because this file system is full."""
-    by_inodes: NotRequired[bool]
+    by_inodes: bool
     """Whether `used_part` counts inodes, because they are scarcer than bytes."""
 
 
@@ -157,8 +157,7 @@ class NodeFacts(Member, Addresses):
     """About how much more the peer can take, given its file system and its capacity. Peers on one file system share its
     free space. If only inodes are lacking, these are the disk's free bytes. Null while the peer does not answer."""
     clock_skew_s: float | None
-    """By how many seconds the peer's clock is ahead of most clocks; null while it does not answer, or if its version does
-    not report that."""
+    """By how many seconds the peer's clock is ahead of most clocks; null while it does not answer."""
     partitions: Count
     """The number of partitions of which the peer holds a replica."""
     seats: NotRequired[Count]
@@ -242,7 +241,7 @@ class Condition(TypedDict):
     standstills: Count
     """The number of stalls of the event loop since the peer started."""
     longest_standstill_s: Amount
-    sync_s: NotRequired[Amount | None]
+    sync_s: Amount | None
     """The median time of the last syncs of the peer's slowest disk; null before the first sync."""
 
 
@@ -514,7 +513,7 @@ class BackupCheck(TypedDict):
     """How many of `found` were copied again."""
     uncopied: Count
     """The number of objects whose current state is not at the target, because copying them keeps failing."""
-    unread: NotRequired[Count]
+    unread: Count
     """The number of objects that could not be read back, because the target keeps one of their files in an archive
     class."""
     known: NotRequired[Count]
@@ -533,9 +532,9 @@ class BackupComparison(TypedDict):
     """Whether `keys` and `bytes` are final."""
     done_keys: Count
     done_bytes: Count
-    part: NotRequired[Amount | None]
+    part: Amount | None
     """An estimate of how much is done, from 0 to 1."""
-    left_s: NotRequired[Amount | None]
+    left_s: Amount | None
 
 
 class Backup(BackupSummary):
@@ -544,7 +543,7 @@ class Backup(BackupSummary):
     """The machine that has the folder."""
     recipient: str | None
     """The public key to which the backup is encrypted; null if it is not encrypted."""
-    names_hidden: NotRequired[bool]
+    names_hidden: bool
     """Whether the names of objects are encrypted at the target, too."""
     buckets: list[str]
     """The buckets that are backed up; empty for all."""
@@ -569,15 +568,15 @@ class Backup(BackupSummary):
     """The bytes that the answering peers have sent since they started."""
     pruning_refused: str
     """Why the target does not delete what is older than `keep_s`. The backup does not count as failing for that."""
-    same_disk: NotRequired[bool]
+    same_disk: bool
     """Whether the backup's folder is on the disk of a data directory, and would be lost with it."""
-    target_versions: NotRequired[bool]
+    target_versions: bool
     """Whether the target kept versions of its files when it was last tested. If so, only the target's own rules free space
     there."""
     comparison: BackupComparison | None
-    compared: NotRequired[Time | None]
+    compared: Time | None
     """When the last comparison of all objects with the target ended."""
-    notes: NotRequired[list[Reason]]
+    notes: list[Reason]
     """Notes about all backups together, as in `GET /v1/cluster`: not_backed_up names the buckets that no backup copies."""
     check: BackupCheck | None
     """The check that is running, or else the last one."""
@@ -846,7 +845,7 @@ class Owner(Member):
 class ChunkCopy(Member):
     state: State
     holds: bool | None
-    """Whether the peer holds the data; null if it did not answer, or its version cannot report that."""
+    """Whether the peer holds the data; null if it did not answer."""
 
 
 class Fragment(TypedDict):
@@ -911,8 +910,7 @@ class View(Member):
     answers: bool
     """Whether this member has just reported its view to the answering peer."""
     believes: dict[str, Doubt] | None
-    """By member id, the members that this member does not believe to be alive. Null if it did not answer, or its version
-    does not report that."""
+    """By member id, the members that this member does not believe to be alive. Null if it did not answer."""
     heard_s: dict[str, Amount] | None
     """For each member in `believes`, how many seconds ago this member last heard of it."""
 
@@ -1091,7 +1089,7 @@ class NodeRates(Member):
     errors: Amount | None
     """Answers a second with a status of 500 and above."""
     bytes_in: Amount | None
-    """Bytes a second in the bodies that clients sent. Also null if the peer's version does not count them."""
+    """Bytes a second in the bodies that clients sent."""
     bytes_out: Amount | None
     """Bytes a second of objects that were sent to clients."""
     used_bytes: int | None

@@ -206,7 +206,7 @@ def _advice(saved: BackupInfo, encrypt_to: str | None, renewal: str | None, *, p
         yield "keep the private key outside of this cluster: nothing can be restored without it"
     if renewal:
         yield renewal
-    if saved.raw.get("target_versions"):
+    if saved.raw["target_versions"]:
         yield VERSIONED_TARGET_ADVICE
     if plain:
         yield "a plain backup leaves out encrypted buckets, and the passwords and keys of accounts"
@@ -226,7 +226,7 @@ def _takeover_warning(
 def _warnings(saved: BackupInfo) -> Iterator[str]:
     if of_takeover := saved.raw.get("warning"):
         yield of_takeover
-    if saved.raw.get("same_disk"):
+    if saved.raw["same_disk"]:
         yield f"{saved.to} is on the disk of a data directory, and would be lost with it; use another disk"
 
 
@@ -354,7 +354,7 @@ def check(name: str | None, everything: bool, share: float | None, place: str | 
     _write_notes(result)
     if not (has_ended(result) and backup_text.has_passed(record)):
         return DEGRADED
-    return PARTLY if result.raw["check"].get("unread") else DONE
+    return PARTLY if result.raw["check"]["unread"] else DONE
 
 
 @backup.command()
@@ -376,7 +376,7 @@ def _record(info: BackupInfo) -> Backup:
 
 def _write_notes(info: BackupInfo) -> None:
     """Print the notes that concern all backups together."""
-    for entry in _record(info).get("notes", ()) if current().output == "table" else ():
+    for entry in _record(info)["notes"] if current().output == "table" else ():
         write(clean(f"Note: {entry['message']}"))
 
 

@@ -30,7 +30,7 @@ def settings(backup: Backup) -> Lines:
 
 
 def _visible_names(backup: Backup) -> Lines:
-    if not backup["recipient"] or backup.get("names_hidden"):
+    if not backup["recipient"] or backup["names_hidden"]:
         return []
     return [
         ("names", "visible at the target, as this backup has an older format"),
@@ -49,7 +49,7 @@ def details(backup: Backup) -> Lines:
     lines += settings(backup)[1:]
     if backup["waiting"] or backup["comparison"] or not backup["copied_up_to"]:
         lines.append(("copying", copying(backup)))
-    if compared := backup.get("compared"):
+    if compared := backup["compared"]:
         lines.append(("compared", _time(compared)))
     lines += _titled("left out", backup["left_out"])
     if why := backup["pruning_refused"]:
@@ -83,7 +83,7 @@ def findings(backup: Backup) -> Lines:
     return [
         ("checked", checking(backup)),
         *_lacking(check.get("uncopied", 0)),
-        *_unread(check.get("unread", 0)),
+        *_unread(check["unread"]),
         *_known(known := check.get("known", 0)),
         *(
             [("found", "nothing new" if known else "nothing wrong")]
@@ -116,8 +116,8 @@ def _known(keys: int) -> Lines:
 
 def _progress(backup: Backup) -> list[str]:
     comparison = backup["comparison"]
-    if comparison and (part := comparison.get("part")) is not None:
-        return [f"comparison {progress_text(part, comparison.get('left_s'))}"]
+    if comparison and (part := comparison["part"]) is not None:
+        return [f"comparison {progress_text(part, comparison['left_s'])}"]
     return []
 
 

@@ -105,7 +105,7 @@ def health(cluster: Cluster) -> Iterator[Finding]:
 
 
 def _peer_reachability(client: Client) -> Iterator[Finding]:
-    """Check that the peers agree on who is alive. Peers that report no view are ignored."""
+    """Check that the peers agree on who is alive."""
     try:
         opinion = cast("Views", client.views())["opinion"]
     except AtollError as problem:

@@ -1,7 +1,6 @@
 """Finds out where an object is stored: which members should have its metadata and chunks, and which really do.
 
-In the result, `holds` shows whether a member has a head, copy or fragment. It is None if the member is dead, does not reply,
-or runs a version that does not know the question.
+In the result, `holds` shows whether a member has a head, copy or fragment. It is None if the member is dead or silent.
 """
 
 from __future__ import annotations

@@ -53,7 +53,7 @@ class Sample(NamedTuple):
     """The figures of one slot. Peers also send it in this form, in the message HISTORY.
 
     `peers` is the number of peers that it covers. Rates are per second, over all of them. A latency is None if there
-    was no such request, or if no peer reported durations.
+    was no such request.
     """
 
     slot: int
@@ -75,7 +75,7 @@ class Counted(NamedTuple):
     totals: tuple[int, ...]
     """The numbers of requests, errors, gets and puts."""
     took: tuple[int, ...]
-    """The histogram of the durations of gets, followed by that of puts; empty if the peer is too old to report them."""
+    """The histogram of the durations of gets, followed by that of puts."""
 
 
 class Hour:

@@ -238,7 +238,7 @@ class ClusterJournal:
                     failed[member] = "its answer is malformed"
                 else:
                     journals[member] = entries
-            failed |= {member: "its version keeps no journal" for member, _ in poll.refusals}
+            failed |= {member: "it refused the request" for member, _ in poll.refusals}
         return journals, {
             member: failed.get(member, "it did not answer") for member in marks if member not in journals
         }

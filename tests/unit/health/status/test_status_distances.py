@@ -30,7 +30,7 @@ def test_far_machines_are_named_with_the_least_time_of_either_direction() -> Non
     assert line in text.summary(cluster.told()) and line in text.everything(cluster.told())
 
 
-def test_a_lan_has_its_times_only_in_the_json_and_older_peers_have_none() -> None:
+def test_a_lan_has_its_times_only_in_the_json_and_none_before_they_are_measured() -> None:
     told = measured({("m1-1", "m2-1"): 0.0003}, 1, 1, 1).told()
     assert told["round_trips"]["each"] == [{"machines": ["m1", "m2"], "round_trip_s": 0.0003}]
     assert not text.round_trips(told)

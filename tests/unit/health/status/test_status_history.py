@@ -90,7 +90,7 @@ class HistoryPeers:
         return SimpleNamespace(living=tuple(one for one in self.members if one.id not in self.dead))
 
     async def poll_reports(self) -> dict[str, Any]:
-        """What the living peers answer. Those of an earlier version have no durations."""
+        """What the living peers answer."""
         told = {one: self.peers[one].told() for one in self.ids if one not in self.dead | self.silent}
         return told
 

@@ -328,7 +328,7 @@ def test_a_listing_merges_journals_by_time_and_names_missing_peers() -> None:
     told, failed = world.listed(1000)
     assert told == ["0", "4", "5", "9"]
     assert failed == {
-        "peer-2": "it is out of reach", "peer-3": "it did not answer", "peer-4": "its version keeps no journal",
+        "peer-2": "it is out of reach", "peer-3": "it did not answer", "peer-4": "it refused the request",
     }  # fmt: skip
 
 

@@ -260,7 +260,7 @@ export function backupsPage() {
   const lost = derived(() => states.value.cluster?.losses?.objects ?? 0);
   const { all, objects, trouble, load } = watched(lost);
   const kit = signal("");
-  const omitted = derived(() => all.value?.[0]?.notes?.[0]?.message ?? "");
+  const omitted = derived(() => all.value?.[0]?.notes[0]?.message ?? "");
   const add = async () => {
     const made = await addBackup((all.value ?? summaries()).map((one) => one.name));
     if (made) {
