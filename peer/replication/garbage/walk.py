@@ -5,7 +5,7 @@ sorts them by their back pointers, and has them checked in that order. Chunks ar
 collected. The range is all rows, unless the sorter runs out of room, as on a full disk; then further sweeps follow.
 
 GARBAGE-5  A stored position is never ahead of the work: all rows before its `start` are checked, and so are the references
-    before its `end` that sort no later than `checked`. Earlier software sees only `start`.
+    before its `end` that sort no later than `checked`.
 GARBAGE-6  A restart loses what was collected. So until checking begins, the stored range covers at most half of the
     collected rows, and a peer that restarts often still finishes its pass.
 """

@@ -5,7 +5,7 @@ range is all rows, unless the sorter runs out of room or its scratch file fails;
 
 SCRUB-1  The rows determine what is read, never the headers in a segment. So damage to a segment cannot hide a record.
 SCRUB-2  A stored position is never ahead of the work: all rows before `start` are checked, and so are the rows before
-    `end` whose records lie before `place` on the disk. Earlier software reads only `start`.
+    `end` whose records lie before `place` on the disk.
 """
 
 from __future__ import annotations
