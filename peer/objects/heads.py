@@ -67,9 +67,9 @@ CHUNKS_IN_HEAD = 64
 ACTIVE, DELETING = 1, 2
 _BUCKETS_ID = b"\0" * 7 + b"\1"
 _BUCKET_SHARDS = 16
-PLAIN_HEAD = b"\x99\1"
+_PLAIN_HEAD = b"\x99\1"
 """How a head of format 1 begins: a msgpack array of 9 fields, and the number of the format."""
-_WITHOUT_FORMAT = {PLAIN_HEAD: b"\x98", b"\x9f\2": b"\x9e"}
+_WITHOUT_FORMAT = {_PLAIN_HEAD: b"\x98", b"\x9f\2": b"\x9e"}
 """Maps the first bytes of a head in format 1 or 2 to the header of the same array without the format number."""
 
 _pack = msgpack.Packer().pack
@@ -307,6 +307,24 @@ _PLAIN = (NULL_VERSION, None, b"", 0, b"", None)
 _decode_typed = msgspec.msgpack.Decoder(
     Head, ext_hook=lambda code, it: msgpack.ExtType(code, bytes(it))
 ).decode
+
+
+class _Beginning(msgspec.Struct, array_like=True, gc=False):
+    """The first fields of a head. msgspec skips the others."""
+
+    format: int
+    size: int
+
+
+_decode_beginning = msgspec.msgpack.Decoder(_Beginning).decode
+
+
+def plain_size(payload: bytes) -> int | None:
+    """Return the size in a head of format 1, faster than `Head.decode` can; None for any other payload."""
+    try:
+        return _decode_beginning(payload).size if payload.startswith(_PLAIN_HEAD) else None
+    except msgspec.DecodeError:
+        return None
 
 
 class Found(NamedTuple):

@@ -13,26 +13,19 @@ The labels of one letter and `day_label` sum all buckets, so that the cluster's 
 
 from __future__ import annotations
 
-import struct
-from typing import Any, Final
-
-import msgpack
+from typing import Final
 
 from atoll.errors import Corrupt
 from peer.base.times import DAY_US
-from peer.objects.fields import USER, More
-from peer.objects.heads import DELETE_MARKER, INLINE, KEPT, PLAIN_HEAD
+from peer.objects.fields import USER
+from peer.objects.heads import INLINE, KEPT, Head, plain_size
 from peer.objects.layout import saved_in
+from peer.objects.multipart.parts import PartRecord
 from peer.objects.store import INLINE_MAX
 from peer.replication.ballot import BALLOT_BYTES, counter_of
 from peer.replication.keys import HISTORY, OBJECT, PART, UPLOAD, bucket_in
 from peer.replication.registers.sums import Sums, Weight
 from peer.replication.value import REMOVING, payload_of
-
-_WIDTHS: Final = {0xCC: ">B", 0xCD: ">H", 0xCE: ">I", 0xCF: ">Q"}
-"""How msgpack encodes an integer after its first byte. An integer below 128 is that byte itself."""
-_SIZE, _FLAGS, _MORE_OF_HEAD, _MORE_OF_PART = 1, 9, 14, 7
-_LAYOUT_OF_HEAD, _LAYOUT_OF_PART = slice(7, 9), slice(5, 7)
 
 ALL_HEADS: Final = b"O"
 """Current versions that history does not hold."""
@@ -84,25 +77,22 @@ def weigh(row: bytes, value: bytes) -> Weight | None:
     if payload is None:
         return None
     bucket = bucket_in(row)
-    if table in (OBJECT, HISTORY) and payload.startswith(PLAIN_HEAD):  # most heads, in a third of the time
-        size = _unpack_uint(payload, len(PLAIN_HEAD))
+    if table in (OBJECT, HISTORY) and (size := plain_size(payload)) is not None:  # most heads
         return Weight((bucket, ALL_HEADS, ALL_INLINE) if size <= INLINE_MAX else (bucket, ALL_HEADS), size, 1)
     if payload.startswith(REMOVING):
         return None
     if table == UPLOAD:
         return Weight(_upload_labels(row), 0, 1)
     try:
-        fields = msgpack.unpackb(payload)
         history, kept, parts = detail_labels(bucket)
         if table == PART:
-            labels = (bucket, parts, *_upload_labels(row[:-2]))
-            return _weight(labels, fields[_SIZE], 0, fields[_MORE_OF_PART], fields[_LAYOUT_OF_PART])
-        if fields[_FLAGS] & DELETE_MARKER:
+            return _weight((bucket, parts, *_upload_labels(row[:-2])), PartRecord.decode(payload), 0)
+        head = Head.decode(payload)
+        if head.is_marker:
             return None
-        if table == OBJECT and fields[_FLAGS] & KEPT:
-            return Weight((kept, ALL_KEPT), fields[_SIZE], 1)
-        labels = (bucket, ALL_HEADS) if table == OBJECT else (bucket, history, ALL_HISTORY)
-        return _weight(labels, fields[_SIZE], 1, fields[_MORE_OF_HEAD], fields[_LAYOUT_OF_HEAD])
+        if table == OBJECT and head.flags & KEPT:
+            return Weight((kept, ALL_KEPT), head.size, 1)
+        return _weight((bucket, ALL_HEADS) if table == OBJECT else (bucket, history, ALL_HISTORY), head, 1)
     except ValueError, TypeError, LookupError, Corrupt:
         return None
 
@@ -112,15 +102,10 @@ def _upload_labels(row: bytes) -> tuple[bytes, ...]:
     return ALL_UPLOADS, day_label(counter_of(row[-BALLOT_BYTES:]))
 
 
-def _weight(labels: tuple[bytes, ...], size: int, count: int, more: More | None, layout: list[Any]) -> Weight:
-    """The bucket's label must be first in `labels`. `layout`: the record's kind and names."""
-    user, saved = USER.of(more), saved_in(*layout)
+def _weight(labels: tuple[bytes, ...], record: Head | PartRecord, count: int) -> Weight:
+    """The bucket's label must be first in `labels`."""
+    user, saved = USER.of(record.more), saved_in(record.kind, record.names)
     also = Weight((saved_label(labels[0]), ALL_SAVED), saved, 0) if saved else None
-    if layout[0] == INLINE:
+    if record.kind == INLINE:
         labels = (*labels, ALL_INLINE)
-    return Weight(labels if user is None else (*labels, user_label(user)), size, count, also)
-
-
-def _unpack_uint(packed: bytes, at: int) -> int:
-    first = packed[at]
-    return first if first < 0x80 else int(struct.unpack_from(_WIDTHS[first], packed, at + 1)[0])
+    return Weight(labels if user is None else (*labels, user_label(user)), record.size, count, also)
