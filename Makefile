@@ -1,7 +1,7 @@
 # `make run` shows a live three-peer cluster; `make test` runs the quick tests, `make test-rest` the others of CI.
 # The Pythons that Atoll is tested with. PYTHON is the first of them that works here and can make an environment.
 TESTED := 3.14 3.15
-USABLE := import ensurepip, sqlite3, ssl, sys, sysconfig; sys.exit(sysconfig.get_config_var("Py_GIL_DISABLED") or 0)
+USABLE := import compression.zstd, ensurepip, sqlite3, ssl, sys, sysconfig; sys.exit(sysconfig.get_config_var("Py_GIL_DISABLED") or 0)
 # The last resort is asked outside the checkout, where pyenv does not insist on the version in .python-version.
 PYTHON ?= $(shell for one in $(TESTED:%=python%); do $$one -c '$(USABLE)' 2>/dev/null && echo $$one && exit; done; \
   cd / && python3 -c 'import sys; print(sys.executable)' 2>/dev/null || echo python3)

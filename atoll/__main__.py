@@ -33,18 +33,24 @@ def main(*, for_testing: bool = False) -> NoReturn:
         package = (error.name or "").partition(".")[0]
         if package in PACKAGES:
             raise
-        is_on_server = Path(sys.prefix, "libexec", "atoll").exists()  # from `make install`
-        remedy = (
-            "sudo make install && sudo atoll setup" if is_on_server else "pip install -r requirements.txt"
-        )
-        print(
-            f"atoll: the Python package {package or '(unknown)'} is missing or broken: {error}\n"
-            f"  install the versions that Atoll is tested with, in its checkout: {remedy}",
-            file=sys.stderr,
-        )
+        print(_advice(package, error), file=sys.stderr)
         sys.exit(1)
     finally:
         gc.freeze()  # the collections at the exit would take a tenth of a short command's time
+
+
+def _advice(package: str, error: ImportError) -> str:
+    if package in sys.stdlib_module_names:  # a Python that is compiled without libzstd's headers lacks _zstd
+        return (
+            f"atoll: this Python ({sys.base_prefix}) lacks the module {package} of its standard library: {error}\n"
+            "  install Atoll with a complete Python, such as your distribution's or conda-forge's"
+        )
+    is_on_server = Path(sys.prefix, "libexec", "atoll").exists()  # from `make install`
+    remedy = "sudo make install && sudo atoll setup" if is_on_server else "pip install -r requirements.txt"
+    return (
+        f"atoll: the Python package {package or '(unknown)'} is missing or broken: {error}\n"
+        f"  install the versions that Atoll is tested with, in its checkout: {remedy}"
+    )
 
 
 if __name__ == "__main__":

@@ -6,7 +6,7 @@ home=@HOME@
 
 if [ -x "$home/bin/python" ] && [ -e "$home/.stdlib" ]; then
   # Starting Python twice would slow down every command, so only the service does.
-  [ "${1:-}" != serve ] || "$home/bin/python" -P -c 'import ctypes, sqlite3, ssl, zlib, msgspec'
+  [ "${1:-}" != serve ] || "$home/bin/python" -P -c 'import compression.zstd, ctypes, sqlite3, ssl, zlib, msgspec'
   tried=$?
   [ $tried != 0 ] || exec "$home/libexec/atoll" "$@"
   # A trial that was killed, as for lack of memory, proves nothing; so systemd must try again.

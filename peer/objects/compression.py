@@ -1,18 +1,19 @@
 """Compresses single chunks with zstd, in buckets that ask for it.
 
 A compressed chunk is one frame, which states its content size. The object's chunk list has both lengths (`layout`).
-Encryption, hashing, replication and erasure coding see only the frame.
+Encryption, hashing, replication and erasure coding see only the frame. Machines can have different versions of libzstd,
+so the same plain bytes can give different frames: a frame is made once, and is afterwards only copied.
 
 PACK-1  A frame is stored only if it is shorter than the chunk by an eighth. So it fits into the chunk's buffer.
-PACK-2  Decompression allocates only the length in the chunk list, at most the chunk size, whatever the frame claims.
+PACK-2  Decompression yields at most the length in the chunk list, which is at most the chunk size. That length also
+        bounds its buffers, whatever the frame claims.
 """
 
 from __future__ import annotations
 
 import threading
+from compression.zstd import ZstdCompressor, ZstdDecompressor, ZstdError, get_frame_info
 from typing import Final
-
-from zstandard import ZstdCompressor, ZstdDecompressor, ZstdError, frame_content_size
 
 from atoll.errors import Corrupt
 
@@ -21,15 +22,14 @@ SAMPLES: Final = 8
 SAMPLE_BYTES: Final = 2048
 
 
-class _Contexts(threading.local):
-    """zstd's contexts are not thread-safe, and slow to make."""
+class _PerThread(threading.local):
+    """A compressor is slow to make, and compresses one chunk at a time."""
 
     def __init__(self) -> None:
-        self.compressor = ZstdCompressor(level=ZSTD_LEVEL, write_content_size=True)
-        self.decompressor = ZstdDecompressor()
+        self.compressor = ZstdCompressor(level=ZSTD_LEVEL)
 
 
-_contexts = _Contexts()
+_per_thread = _PerThread()
 
 
 def looks_compressible(chunk: memoryview) -> bool:
@@ -43,16 +43,20 @@ def looks_compressible(chunk: memoryview) -> bool:
 
 def compress_chunk(plain: bytes | memoryview) -> bytes | None:
     """Compress to a frame. Return None if that saves less than an eighth (PACK-1)."""
-    frame = _contexts.compressor.compress(plain)
+    # zstd states the content size in a frame that it gets whole in one call.
+    frame = _per_thread.compressor.compress(plain, ZstdCompressor.FLUSH_FRAME)
     return frame if 8 * len(frame) <= 7 * len(plain) else None
 
 
 def decompress_chunk(frame: bytes | memoryview, length: int, chunk_bytes: int) -> bytes:
     """Return the `length` plain bytes of a frame. Raises Corrupt if it holds anything else (PACK-2)."""
+    decompressor = ZstdDecompressor()  # it cannot be used for a second frame
     try:
-        # zstd allocates the size that the frame states, and fails if the content has another.
-        if 0 < length <= chunk_bytes and frame_content_size(frame) == length:
-            return _contexts.decompressor.decompress(frame, allow_extra_data=False)
+        # zstd's window is no larger than the size that the frame states.
+        if 0 < length <= chunk_bytes and get_frame_info(frame).decompressed_size == length:
+            plain = decompressor.decompress(frame, max_length=length)
+            if len(plain) == length and decompressor.eof and not decompressor.unused_data:
+                return plain
     except ZstdError as error:
         raise Corrupt(f"a compressed chunk cannot be unpacked ({error})") from error
     raise Corrupt("a compressed chunk does not have the length that its object lists")

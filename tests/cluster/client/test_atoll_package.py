@@ -62,6 +62,18 @@ def test_the_command_names_a_broken_dependency_without_a_traceback(tmp_path: Pat
     assert "pip install -r requirements.txt" in ran.stderr
 
 
+def test_a_python_without_zstd_is_refused_before_anything_is_stored(tmp_path: Path) -> None:
+    """Goal: the advice is another Python, because pip cannot add a module of the standard library."""
+    program = "import sys; sys.modules['_zstd'] = None; from atoll.__main__ import main; main()"
+    ran = subprocess.run(
+        [sys.executable, "-c", program, "serve", str(tmp_path / "disk")],
+        env=peer_environment(), capture_output=True, text=True, timeout=120,
+    )  # fmt: skip
+    assert ran.returncode == 1 and "Traceback" not in ran.stderr and "pip install" not in ran.stderr
+    assert "lacks the module _zstd of its standard library" in ran.stderr
+    assert not (tmp_path / "disk").exists()
+
+
 def test_a_local_folder_named_atoll_does_not_shadow_the_package(tmp_path: Path) -> None:
     """Goal: a folder named atoll in the current directory, such as a clone, does not hide the installed package."""
     (tmp_path / "atoll" / "docs").mkdir(parents=True)

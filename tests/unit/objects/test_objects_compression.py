@@ -6,12 +6,13 @@ import asyncio
 import random
 import tracemalloc
 from collections.abc import Callable, Coroutine
+from compression import zstd
+from functools import partial
 from typing import Any
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
-from zstandard import FRAME_HEADER, ZstdCompressor
 
 from atoll.base.etag import etag_of
 from atoll.errors import Corrupt
@@ -32,6 +33,7 @@ from tests.support.replication.collected import collected
 from tests.support.replication.world import error_of
 from tests.support.waiting import until
 
+FRAME_HEADER = b"\x28\xb5\x2f\xfd"
 NOISE = random.Random(1).randbytes(66 * CHUNK)
 
 
@@ -73,13 +75,16 @@ def stating(size: int, frame: bytes) -> bytes:
 
 def test_a_frame_with_other_content_than_its_entry_says_is_corrupt_in_bounded_memory() -> None:
     """Goal (PACK-2)."""
-    honest, silent = ZstdCompressor().compress, ZstdCompressor(write_content_size=False).compress
+    honest = zstd.compress
+    silent = partial(zstd.compress, options={zstd.CompressionParameter.content_size_flag: 0})
     good, huge = honest(text(5000)), 64 << 20
     assert decompress_chunk(stating(5000, silent(text(5000))), 5000, CHUNK) == text(5000)
     bad = [
         (good, 4999), (good, 5001), (good[:-1], 5000), (good + good, 5000), (good + b"x", 5000), (b"", 5000),
         (NOISE[:99], 5000), (honest(b""), 0), (silent(text(5000)), 5000), (honest(bytes(huge)), 5000),
         (honest(bytes(huge)), huge), (stating(5000, silent(bytes(huge))), 5000), (stating(5000, silent(text(4999))), 5000),
+        (stating(5000, silent(text(5001))), 5000), (stating(5000, silent(b"")), 5000),
+        (zstd.compress(text(5000), options={zstd.CompressionParameter.checksum_flag: 1})[:-1], 5000),
     ]  # fmt: skip
     tracemalloc.start()
     try:
@@ -89,7 +94,7 @@ def test_a_frame_with_other_content_than_its_entry_says_is_corrupt_in_bounded_me
         assert tracemalloc.get_traced_memory()[1] < 4 * CHUNK
     finally:
         tracemalloc.stop()
-    assert decompress_chunk(good, 5000, CHUNK) == text(5000), "the thread's context still works"
+    assert decompress_chunk(good, 5000, CHUNK) == text(5000)
 
 
 # --- objects

@@ -19,7 +19,7 @@ CHECK_INTERVAL_S: Final = 5.0
 RETRY_S: Final = 20.0
 """A probe may fail in the middle of an ordinary update, so it is repeated before an alert would be sent."""
 PROBE_TIMEOUT_S: Final = 60.0
-PROBE_CODE: Final = "import ctypes, sqlite3, ssl, zlib, msgspec"
+PROBE_CODE: Final = "import compression.zstd, ctypes, sqlite3, ssl, zlib, msgspec"
 """Imports the modules that need system libraries, and one compiled package of the virtual environment."""
 LINKER_CACHE: Final = "/etc/ld.so.cache"
 """Changes whenever a shared library is installed or removed."""
