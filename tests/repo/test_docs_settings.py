@@ -20,9 +20,9 @@ from peer.runtime.option import parse_size, parse_time
 from peer.runtime.settings import OPTIONS, PeerConfig
 from tests import ROOT
 from tests.support.documents import fences
-from tools.cli.machine import serve_command
 from tools.cli.machine.peer_command import Choice
 from tools.cli.root import cli
+from tools.serve import command as serve_command
 
 PAGE = ROOT / "docs" / "settings.md"
 SHOWS = {"--print-config", "--output", "--config"}

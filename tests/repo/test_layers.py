@@ -150,11 +150,11 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         ),
         *("peer.identity.accounts.machine", "peer.identity.accounts.sealing", "peer.runtime.local_keys"),
     ),
-    "tools.cli.machine.serve_command": (
+    "tools.serve.command": (
         *("tools", "peer.base.imports"),
         *("peer.runtime.settings", "peer.runtime.machine.settings", "peer.runtime.machine.supervisor"),
     ),
-    "tools.cli.machine.move_databases": (
+    "tools.serve.move_databases": (
         "tools",
         "peer.runtime.machine",
         "peer.runtime.summary",
@@ -166,9 +166,9 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         for name in ("wishes", "settings", "changes", "rights")
     },
     "tools.setup": ("tools", "atoll.client", "peer", "ring"),
-    "tools.setup.kit": (
+    "tools.clikit.recovery_kit": (
         "peer.services.backup.target",
-        "tools.setup.unwrap",
+        "tools.clikit.unwrap",
     ),
     "tools.cli.admin.keys": ("tools", "atoll.client", "peer.identity.access.actions"),
     "tools.cli.cluster.ringchange": (
@@ -226,8 +226,8 @@ IMPURE_MODULES = {"time", "random", "socket", "threading", "os", "select", "subp
 LOOPLESS = ("ring", "gossip")
 """These packages have only functions and state machines, without even an event loop."""
 
-TOOLS = ("clikit", "restoring", "importing", "cli", "container", "dev", "lab")
-"""The packages of `tools/`, the lowest first. `setup` and `apply` have the rank of `cli`, and share options with it."""
+TOOLS = ("clikit", "restoring", "importing", "cli", "apply", "serve", "setup", "container", "dev", "lab")
+"""The packages of `tools/`, the lowest first."""
 
 GATE = {
     r"\bPermit\(|\b(CALLER|JUDGED)\.set\(": ("identity/access/gate.py", "objects/callers.py"),
@@ -354,7 +354,7 @@ def test_commands_that_only_ask_a_cluster_import_no_server() -> None:
     assert late == {
         "tools.cli.admin.root_key",
         "tools.cli.backup.restore",
-        "tools.setup.kit",
+        "tools.clikit.recovery_kit",
         "tools.clikit.folders",
     }
 
@@ -367,8 +367,8 @@ def test_only_commands_that_follow_events_import_asyncio() -> None:
 
 
 def test_a_tool_imports_no_tool_above_it() -> None:
-    for commands in ("cli", "setup", "apply"):
-        assert_none(upward_imports(tuple(f"tools.{commands if name == 'cli' else name}" for name in TOOLS)))
+    assert {file.split("/")[1] for file in sources("tools")} == {*TOOLS, "__init__.py"}
+    assert_none(upward_imports(tuple(f"tools.{name}" for name in TOOLS)))
 
 
 def test_no_circle_of_imports() -> None:

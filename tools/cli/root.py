@@ -32,7 +32,7 @@ from tools.clikit.variables import refuse_near_misses
 # name -> module:attribute. The docstring of `cli` describes them.
 COMMANDS: dict[str, str] = {
     "setup": "tools.setup.command:setup",
-    "serve": "tools.cli.machine.serve_command:serve",
+    "serve": "tools.serve.command:serve",
     "peer": "tools.cli.machine.peer_command:peer",
     "init": "tools.cli.machine.init_command:init",
     "dev": "tools.dev.command:dev",

@@ -8,4 +8,6 @@ reads and writes local folders, with `folders` for what differs between systems 
 files, folders and links, by the rules in `permissions`.
 `user_files` reads the JSON files that a command is given, and expands `~` in paths.
 `toml_edits` checks an edited TOML file before it is written. `variables` finds misspelt environment variables.
+`recovery_kit` reads and writes recovery kits and invitations, and `unwrap` repairs one that a mail program has wrapped.
+`setup_state` is the progress that `atoll setup` keeps between its runs.
 """

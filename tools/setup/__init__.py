@@ -10,10 +10,12 @@ cluster, join one, start old disks on a reinstalled system, restore a backup, or
   run. It gets a kit of its own. --no-drill, in the same run or a later one, ends the drill, and the cluster *takes over*
   writing the backup.
 - `host` and `facts` are what was observed before the run. `state` is saved between runs, and its part `work` describes the
-  run in progress. `state.Task` lists what a run can do.
+  run in progress. `Task` lists what a run can do.
 - `plan.input_kit` is the kit that the run starts from: the one that an interrupted run wrote, or else that of --from.
   `plan.kit` is the new recovery kit, whose `secrets` are all that the machine should have. `plan.options` are the
   service's options after the run.
+
+Other commands read kits and the state, too, so these are in `tools.clikit`: `recovery_kit` and `setup_state`.
 
 command        the command and its flags; start reading here
 questions      asks for the answers that no flag gave
@@ -23,9 +25,6 @@ from_backup    restores a backup, and takes it over when the drill ends
 Observe:
 host           reads this machine's options, keys and disks
 facts          collects the inputs of a plan: host, kits, date, fresh keys, and what the cluster reports
-state          setup.json, in which setup keeps its progress between runs
-kit            reads and writes recovery kits and invitations
-unwrap         repairs a kit that a mail program has wrapped or quoted
 options        reads, converts and edits the options of `atoll serve` in atoll.toml
 environment_file  reads the service's variables as systemd does
 

@@ -10,10 +10,10 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from peer.services.backup.target.ciphers import PLAIN, for_recipient
+from tools.clikit.recovery_kit import KitTarget
+from tools.clikit.setup_state import DrillPhase, SetupState, Task
 from tools.setup.facts import BackupAtPlace, PlaceStatus
-from tools.setup.kit import KitTarget
 from tools.setup.rules import Refusal, numbered_names
-from tools.setup.state import DrillPhase, SetupState, Task
 
 
 class BackupChange(Enum):

@@ -43,14 +43,14 @@ from ring.changes import Arrival, admitted, completed, rebalanced
 from ring.epoch import Epoch
 from ring.levels import READS
 from ring.space import usable_bytes
-from tools.cli.machine.serve_command import machines_in
 from tools.clikit.common_options import read_secret
+from tools.clikit.recovery_kit import CLUSTER, MASTER, KitTarget
+from tools.clikit.setup_state import Task
+from tools.serve.command import machines_in
 from tools.setup import firewall, messages, options, system
 from tools.setup.host import fetch_ring
-from tools.setup.kit import CLUSTER, MASTER, KitTarget
 from tools.setup.options import SMTP_PASSWORD
 from tools.setup.plan import SetupPlan
-from tools.setup.state import Task
 from tools.setup.versions import Versions
 
 MIN_CLOCK_S = 1_767_225_600

@@ -20,25 +20,25 @@ from atoll.base.textfile import text_of
 from atoll.errors import AtollError, Conflict, Denied, Invalid
 from peer.services.backup.target.ciphers import for_identities
 from tools.cli.machine.mistakes import refuse_wrong_directories
+from tools.clikit import recovery_kit as kits
 from tools.clikit.common_options import Folder, confirms, current
 from tools.clikit.exits import UnsafeRefusal, sentence
 from tools.clikit.moments import PastTime
 from tools.clikit.output import clean_lines, note
+from tools.clikit.recovery_kit import INVITATION, MASTER, ROOT, Kit, read_input
 from tools.clikit.rules import Case, excludes, needs
 from tools.clikit.session import can_ask, confirm, store_credentials
+from tools.clikit.setup_state import Task
 from tools.setup import checks, firewall, system
-from tools.setup import kit as kits
 from tools.setup.environment_file import read_variables
 from tools.setup.facts import observe
 from tools.setup.host import Host, machine_addresses, observe_host
-from tools.setup.kit import INVITATION, MASTER, ROOT, Kit, read_input
 from tools.setup.messages import INVITE_COMMAND, RESTORE_REFUSED
 from tools.setup.options import KEY_COMMAND, PEM_READERS, SHARED, SMTP_PASSWORD, check_files
 from tools.setup.plan import Answers, SetupPlan
 from tools.setup.plan_answers import apply_answers
 from tools.setup.questions import RETRY_HINT, Questions, receivers
 from tools.setup.run import SetupRun
-from tools.setup.state import SetupState, Task
 from tools.setup.summary import file_previews
 
 _FILE = click.Path(path_type=Path, dir_okay=False)
@@ -203,7 +203,7 @@ def _start_plan(
     directories: tuple[Path, ...], source: str | None, given_kit: Kit | None, answers: Answers
 ) -> SetupPlan:
     """Observe the machine, choose the task, and run the checks that come before any question."""
-    state = SetupState.read()
+    state = system.read_state()
     plan = SetupPlan(
         observe(_checked_host(directories, given_kit), state, given_kit, answers.kit, answers.advertise),
         state,
@@ -274,7 +274,7 @@ def _invite() -> int:
         raise Conflict(
             "the service atoll does not run here; start it with `atoll setup`, or ask another machine"
         )
-    if SetupState.read().drill:
+    if system.read_state().drill:
         raise Conflict("a drill takes no further machines; end it with `atoll setup --from KIT --no-drill`")
     if is_loopback(host.peer.advertised_host):
         raise Conflict("other machines cannot reach this one; change that with `atoll setup --name ITS-NAME`")

@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Collection
 from enum import Enum, auto
 
+from tools.clikit.recovery_kit import Kit
+from tools.clikit.setup_state import DrillPhase, SetupState, Task
 from tools.setup.host import Host
-from tools.setup.kit import Kit
 from tools.setup.options import NOT_IN_A_DRILL
 from tools.setup.rules import Refusal
-from tools.setup.state import DrillPhase, SetupState, Task
 
 
 def next_drill_phase(phase: DrillPhase, drill_flag: bool | None, kit: Kit) -> DrillPhase | Refusal:

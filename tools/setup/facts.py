@@ -27,13 +27,13 @@ from peer.runtime.settings import parse_address
 from peer.services.backup.guarded_stores import guarded_store
 from peer.services.backup.target.marks import Marks
 from peer.services.backup.target.store import Address, Credentials
+from tools.clikit import recovery_kit as kits
 from tools.clikit.local_peer import local_client
-from tools.setup import kit as kits
+from tools.clikit.recovery_kit import CLUSTER, MASTER, ROOT, Kit, KitTarget
+from tools.clikit.setup_state import SetupState
 from tools.setup import system
 from tools.setup.host import Host, machine_addresses
-from tools.setup.kit import CLUSTER, MASTER, ROOT, Kit, KitTarget
 from tools.setup.options import PATH_OPTIONS, SECRET_FILES
-from tools.setup.state import SetupState
 
 PROBE_TIMEOUT_S = 30.0
 

@@ -15,6 +15,8 @@ from tools.cli.backup.restore import choose_target, opened_target, opener_with
 from tools.clikit.exits import DONE, PARTLY
 from tools.clikit.local_peer import local_client
 from tools.clikit.output import note
+from tools.clikit.recovery_kit import MASTER, ROOT, KitTarget
+from tools.clikit.setup_state import SetupState, Task
 from tools.restoring.caveats import CaveatKind
 from tools.restoring.choosing.choice import Verdict
 from tools.restoring.choosing.comparing import Opener, compare, coverage_caveats
@@ -23,13 +25,11 @@ from tools.restoring.command import RestoreCommand
 from tools.restoring.formatting import datetime_to_us
 from tools.restoring.takeover import check_takeover, later_files_warning
 from tools.restoring.wording import caveat_text, target_at_text
-from tools.setup import checks, drill_rules, left_out, messages, steps
+from tools.setup import checks, drill_rules, left_out, messages, steps, system
 from tools.setup.drill_rules import TakeoverCheck
 from tools.setup.host import PATIENCE_S, Host
-from tools.setup.kit import MASTER, ROOT, KitTarget
 from tools.setup.plan import SetupPlan
 from tools.setup.rules import Refusal
-from tools.setup.state import SetupState, Task
 
 _ADD_BACKUP_ADVICE = "add one at a new place: sudo atoll setup --from KIT --backup PLACE"
 
@@ -165,7 +165,7 @@ def run_restore(plan: SetupPlan, restore: RestoreCommand, host: Host) -> int:
     state.inherits = "" if state.target_at else work.backup
     work.task, work.backup = Task.UPDATE, ""
     state.is_incomplete = exit_code != DONE
-    state.save()
+    system.save_state(state)
     return exit_code
 
 

@@ -32,14 +32,13 @@ from peer.runtime.machine.settings import MachineConfig
 from peer.services.clusterkey.sealed import Keyring, Locked, plain_document
 from peer.storage.datadir import KEY_FILE, PEER_FILE, ROOT_FILE, read_cluster_keys, read_json
 from ring.epoch import Epoch
-from tools.cli.machine import braces
 from tools.clikit.local_peer import local_client
+from tools.clikit.recovery_kit import CLUSTER, MASTER, ROOT, Kit
 from tools.clikit.user_files import with_home
+from tools.serve import braces
 from tools.setup import options, system
 from tools.setup.environment_file import read_variables
-from tools.setup.kit import CLUSTER, MASTER, ROOT, Kit
 from tools.setup.options import KEY_COMMAND, PEM_READERS, SECRET_FILES, SMTP_PASSWORD, Options
-from tools.setup.state import SetupState
 
 PATIENCE_S = 60.0
 
@@ -147,7 +146,7 @@ def observe_host(directories: Sequence[Path] = (), kit: Kit | None = None) -> Ho
     merged = options.overlay(options.from_disk(member.options), configured)
     zone, cluster = member.zone or merged.get("zone") or socket.gethostname(), member.known.cluster_id
     # A zone that was chosen with --zone counts even before the ring has it.
-    if (chosen_zone := SetupState.read().zone) and chosen_zone == configured.get("zone"):
+    if (chosen_zone := system.read_state().zone) and chosen_zone == configured.get("zone"):
         zone = chosen_zone
     return _with_secrets(
         Host(

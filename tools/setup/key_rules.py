@@ -10,13 +10,13 @@ old, but an invitation was just printed.
 
 from __future__ import annotations
 
+from tools.clikit.recovery_kit import CLUSTER, KIT, MASTER, ROOT, Kit
+from tools.clikit.setup_state import PendingWork, Task
 from tools.setup import system
 from tools.setup.facts import Facts
 from tools.setup.host import Host
-from tools.setup.kit import CLUSTER, KIT, MASTER, ROOT, Kit
 from tools.setup.options import KEY_COMMAND, SECRET_FILES
 from tools.setup.rules import Refusal
-from tools.setup.state import PendingWork, Task
 
 
 def choose_keys(

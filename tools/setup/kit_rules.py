@@ -11,11 +11,11 @@ from enum import Enum, auto
 from typing import NamedTuple
 
 from peer.objects.encryption.masters import fingerprint_of
+from tools.clikit.recovery_kit import KEYS, MASTER, Kit, KitTarget
+from tools.clikit.setup_state import SetupState, Task
 from tools.setup.facts import Facts
 from tools.setup.host import Host
-from tools.setup.kit import KEYS, MASTER, Kit, KitTarget
 from tools.setup.rules import belongs_to, numbered_names
-from tools.setup.state import SetupState, Task
 
 
 class SecretKind(Enum):

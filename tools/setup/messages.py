@@ -7,12 +7,12 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from atoll.errors import AtollError, Conflict, Invalid, Unavailable
+from tools.clikit.recovery_kit import Kit
+from tools.clikit.setup_state import SetupState
 from tools.setup import system
 from tools.setup.facts import Facts
-from tools.setup.kit import Kit
 from tools.setup.kit_rules import KitAdvice, MissingSecret, SecretKind
 from tools.setup.rules import Refusal
-from tools.setup.state import SetupState
 
 INVITE_COMMAND = "ssh root@{} atoll setup --invite | sudo atoll setup DISK... --from -"
 MOVE_FILES_ASIDE = "systemctl stop atoll; mv /etc/atoll /etc/atoll.old; mv /var/lib/atoll /var/lib/atoll.old"

@@ -19,11 +19,11 @@ from atoll.base.pem import certificates_in, private_key_in
 from atoll.errors import Invalid
 from peer.runtime.settings import OPTIONS, PeerConfig
 from tools.cli.machine.mistakes import refuse_unread
-from tools.cli.machine.serve_command import serve
 from tools.cli.root import adopt, cli
 from tools.clikit.config_file import defaults_for, option_keys, read_config, refuse_mistakes
+from tools.clikit.recovery_kit import CLUSTER, MASTER
 from tools.clikit.toml_edits import assign, checked_text
-from tools.setup.kit import CLUSTER, MASTER
+from tools.serve.command import serve
 
 Options = dict[str, Any]
 SMTP_PASSWORD, KEY_COMMAND = "smtp-password", "encryption-key-command"

@@ -11,14 +11,14 @@ from datetime import datetime
 from pathlib import Path
 
 from atoll.errors import Invalid
+from tools.clikit.recovery_kit import KEYS, KIT, Kit, KitTarget
+from tools.clikit.setup_state import DrillPhase, PendingWork, SetupState, Task
 from tools.setup import drill_rules, messages, rules, system
 from tools.setup.backup_rules import BackupChoice
 from tools.setup.facts import ClusterFacts, Facts
 from tools.setup.host import Host
-from tools.setup.kit import KEYS, KIT, Kit, KitTarget
 from tools.setup.options import SECRET_FILES, SHARED, Options
 from tools.setup.rules import Refusal
-from tools.setup.state import DrillPhase, PendingWork, SetupState, Task
 
 
 @dataclass(slots=True)

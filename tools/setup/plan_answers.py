@@ -7,12 +7,12 @@ from dataclasses import replace
 from atoll.base.addresses import address_text, is_loopback
 from atoll.errors import Invalid
 from peer.runtime.settings import DEFAULT_PORT, parse_address
+from tools.clikit.recovery_kit import CERTIFICATE, MASTER
+from tools.clikit.setup_state import Task
 from tools.setup import drill_rules, key_rules, options, plan_from_kit, rules, system
-from tools.setup.kit import CERTIFICATE, MASTER
 from tools.setup.options import IN_A_KIT, KEY_COMMAND, NOT_IN_A_DRILL, SECRET_FILES, SMTP_PASSWORD
 from tools.setup.plan import Answers, SetupPlan
 from tools.setup.rules import Refusal
-from tools.setup.state import Task
 
 DEFAULT_API_PORT = DEFAULT_PORT + 1
 

@@ -5,14 +5,14 @@ from __future__ import annotations
 from pathlib import Path
 
 from peer.services.backup.target.store import Address
+from tools.clikit.recovery_kit import KitTarget
+from tools.clikit.setup_state import Task
 from tools.restoring.command import is_local
 from tools.setup import backup_rules
 from tools.setup.backup_rules import BackupChange
 from tools.setup.facts import BackupAtPlace, PlaceStatus
-from tools.setup.kit import KitTarget
 from tools.setup.plan import SetupPlan
 from tools.setup.rules import Refusal
-from tools.setup.state import Task
 
 
 def requested_backup(plan: SetupPlan) -> KitTarget | None:

@@ -5,7 +5,8 @@ As a rule, the kit only supplies what the machine lacks.
 
 from __future__ import annotations
 
-from tools.setup.kit import KEYS
+from tools.clikit.recovery_kit import KEYS
+from tools.clikit.setup_state import DrillPhase, Task
 from tools.setup.options import (
     FOUNDING,
     IN_A_KIT,
@@ -19,7 +20,6 @@ from tools.setup.options import (
     overlay,
 )
 from tools.setup.plan import SetupPlan
-from tools.setup.state import DrillPhase, Task
 
 
 def adopt_settings(plan: SetupPlan) -> None:

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from atoll.errors import Conflict, Invalid
+from tools.clikit.recovery_kit import KEYS, RENEW_ADVICE, Kit
+from tools.clikit.setup_state import Task
 from tools.setup import kit_rules, messages
-from tools.setup.kit import KEYS, RENEW_ADVICE, Kit
 from tools.setup.kit_rules import KitAction, KitAdvice, MissingSecret, SecretKind
 from tools.setup.plan import SetupPlan
 from tools.setup.rules import Refusal
-from tools.setup.state import Task
 
 
 def missing_secret(plan: SetupPlan) -> MissingSecret | None:

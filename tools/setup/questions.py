@@ -19,7 +19,7 @@ from peer.health.alerts.receivers import addresses_in
 from peer.services.backup.target.store import Address
 from tools.clikit.exits import sentence
 from tools.clikit.output import note
-from tools.setup.kit import read_input
+from tools.clikit.recovery_kit import read_input
 from tools.setup.options import SMTP_PASSWORD
 from tools.setup.plan import Answers
 

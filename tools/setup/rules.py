@@ -13,11 +13,11 @@ from enum import Enum, auto
 
 from atoll.base.addresses import is_address, is_loopback
 from peer.runtime.settings import is_wildcard
+from tools.clikit.recovery_kit import CLUSTER, KEYS, ROOT, Kit
+from tools.clikit.setup_state import SetupState, Task
 from tools.setup.facts import ClusterFacts, Facts
 from tools.setup.host import Host
-from tools.setup.kit import CLUSTER, KEYS, ROOT, Kit
 from tools.setup.options import Options
-from tools.setup.state import SetupState, Task
 
 MIN_ID_SIMILARITY = 0.75
 """Two cluster ids that are more similar than this count as the same id with a typo."""

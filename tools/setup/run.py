@@ -11,15 +11,15 @@ from peer.runtime.machine import database_moves
 from ring.space import survives
 from tools.clikit.exits import DONE, PARTLY
 from tools.clikit.output import clean_lines
+from tools.clikit.recovery_kit import CERTIFICATE
+from tools.clikit.setup_state import PendingWork, Task
 from tools.restoring.command import RestoreCommand
-from tools.setup import checks, from_backup, messages, plan_backups, plan_kit, steps, summary, verify
+from tools.setup import checks, from_backup, messages, plan_backups, plan_kit, steps, summary, system, verify
 from tools.setup.backup_rules import BackupChange
 from tools.setup.drill_rules import concerns_restore
 from tools.setup.facts import BackupAtPlace, PlaceStatus, observe_cluster, observe_kits, observe_place
 from tools.setup.host import PATIENCE_S, Host
-from tools.setup.kit import CERTIFICATE
 from tools.setup.plan import SetupPlan
-from tools.setup.state import PendingWork, Task
 
 QUERY_TIMEOUT_S = 10.0
 
@@ -162,7 +162,7 @@ class SetupRun(ExitStack):
         lines = [*summary.closing_lines(plan, host, sign_in_link), *messages.advice_lines(advice)]
         print(clean_lines("\n".join(lines)), flush=True)
         state.work = PendingWork()  # nothing is left for the next run to finish
-        state.save()
+        system.save_state(state)
         return max(exit_codes)
 
     def _start_service(self) -> Host:

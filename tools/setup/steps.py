@@ -25,15 +25,15 @@ from peer.runtime.settings import PeerConfig
 from peer.runtime.tls_options import links_url
 from peer.services.backup.target.marks import MARKER
 from peer.storage.datadir import CA_FILE, OWN_FILES, PEER_FILE
-from tools.cli.machine.move_databases import move_all
 from tools.clikit import profiles
+from tools.clikit import recovery_kit as kits
 from tools.clikit.local_peer import local_url, may_stop
 from tools.clikit.progress import Waiting
+from tools.clikit.recovery_kit import ROOT, KitTarget
 from tools.clikit.session import members_of, note
-from tools.setup import kit as kits
+from tools.serve.move_databases import move_all
 from tools.setup import system
 from tools.setup.host import Host, machine_addresses, observe_host
-from tools.setup.kit import ROOT, KitTarget
 from tools.setup.options import NEW_FILE, SECRET_FILES, edit_toml
 from tools.setup.plan import SetupPlan
 
@@ -79,14 +79,14 @@ def wait_until_safe_to_stop(host: Host) -> None:
 
 def write_kit(plan: SetupPlan) -> None:
     """Write the kit and read it back (SETUP-2). The user who ran sudo owns the file, in order to copy it away."""
-    plan.state.save()
+    system.save_state(plan.state)
     path = plan.work.kit
     system.write_file(Path(path), plan.kit.text(), 0o600, (system.sudo_uid(), -1))
     if kits.read(path) != plan.kit:
         raise AtollError(f"{path} does not hold what was written to it; remove it, and give another --kit")
     plan.state.kits.append(path)
     plan.state.edition = plan.kit.edition  # a hash by which later runs see that this kit is outdated
-    plan.state.save()
+    system.save_state(plan.state)
 
 
 def changed_files(plan: SetupPlan) -> dict[Path, str]:
@@ -119,7 +119,7 @@ def write_and_start(plan: SetupPlan, directories: list[Path], move_plan: MovePla
     texts = changed_files(plan)
     uid, gid = system.make_user()
     plan.work.restart |= bool(texts)
-    plan.state.save()
+    system.save_state(plan.state)
     for path, text in texts.items():
         if path == plan.host.config_file:
             system.write_file(path, text, 0o640, (0, gid))
@@ -162,7 +162,7 @@ def _start_service(plan: SetupPlan) -> None:
             system.run("systemctl", "reset-failed", "atoll")
         system.run("systemctl", "start", "--no-block", "atoll")
         plan.work.restart = False
-        plan.state.save()
+        system.save_state(plan.state)
     if obstacle := wait_while(_startup_obstacle):
         raise Unavailable(f"the service is not ready yet, and keeps trying: {obstacle}")
 
@@ -223,7 +223,7 @@ def finish_bootstrap(plan: SetupPlan, host: Host) -> Host:
             )
             system.write_file(path, kit.text(), 0o600, (path.stat().st_uid, -1))
     plan.work.has_root_key = True
-    plan.state.save()
+    system.save_state(plan.state)
     return replace(host, secrets={**host.secrets, ROOT: plan.kit.secrets[ROOT]})
 
 

@@ -10,12 +10,12 @@ from peer.runtime.tls_options import links_url
 from ring.epoch import Epoch
 from ring.space import survives
 from tools.clikit.output import size_text
+from tools.clikit.recovery_kit import MASTER, toml_assignment
+from tools.clikit.setup_state import Task
 from tools.setup import checks, from_backup, messages, steps, system
 from tools.setup.host import Host
-from tools.setup.kit import MASTER, toml_assignment
 from tools.setup.options import KEY_COMMAND
 from tools.setup.plan import SetupPlan
-from tools.setup.state import Task
 
 _TITLES = {
     Task.UPDATE: "Run Atoll {version} on {name}",

@@ -15,13 +15,16 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import Any, TextIO
 
+import msgspec
+
 from atoll.errors import AtollError, Conflict, Invalid
 from peer.base.system import as_user
 from peer.runtime.machine.mounts import Location, location_of
 from peer.storage.durable import sync_directory
+from tools.clikit.setup_state import STATE_FILE, SetupState
 
 USER = "atoll"
-ETC = Path("/etc/atoll")
+ETC = STATE_FILE.parent
 STATE = Path("/var/lib/atoll")
 UNIT = Path("/usr/local/lib/systemd/system/atoll.service")
 """A unit that an administrator has put into /etc/systemd/system is left alone, and takes precedence over this one."""
@@ -206,6 +209,14 @@ def write_file(path: Path, text: str, mode: int, owner: tuple[int, int] = (-1, -
         os.fsync(file.fileno())
     temporary.replace(path)
     sync_directory(path.parent)
+
+
+def read_state() -> SetupState:
+    return SetupState.read(ETC / STATE_FILE.name)
+
+
+def save_state(state: SetupState) -> None:
+    write_file(ETC / STATE_FILE.name, msgspec.json.encode(state).decode() + "\n", 0o644)
 
 
 def chown_to_service(directory: Path, marker: str, contents: Iterable[Path]) -> None:

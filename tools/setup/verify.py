@@ -21,11 +21,11 @@ from ring.wishes import AUTO, with_code_choice
 from tools.cli.backup.restore import opened_target
 from tools.clikit.exits import DEGRADED, DONE, PARTLY, UnsafeRefusal
 from tools.clikit.output import note, size_text
+from tools.clikit.recovery_kit import Kit, KitTarget
 from tools.clikit.session import confirm
 from tools.restoring.offline.verifying import CheckCommand
 from tools.setup.checks import balanced_ring, usable_capacity
 from tools.setup.host import Host
-from tools.setup.kit import Kit, KitTarget
 from tools.setup.steps import retry_if_unavailable, wait_while
 
 BACKUP_WARNING_CODES = {"backup_failing", "backup_late", "backup_damaged", "backup_held"}

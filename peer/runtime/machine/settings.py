@@ -1,4 +1,4 @@
-"""The options of one machine. `atoll serve` (tools/cli/machine/serve_command.py) builds them for the supervisor."""
+"""The options of one machine. `atoll serve` (tools/serve/command.py) builds them for the supervisor."""
 
 from __future__ import annotations
 

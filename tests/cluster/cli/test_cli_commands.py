@@ -112,7 +112,7 @@ def test_commands_load_with_help_config_and_a_variable_for_each_option() -> None
     promised |= {"ring", "cluster", "bench", "sim", "top", "completion", "version"}
     assert promised <= set(root.cli.list_commands(context))
     for name, target in root.COMMANDS.items():
-        if not target.startswith("tools.cli."):
+        if not target.startswith(("tools.cli.", "tools.serve.")):
             continue
         command = root.cli.get_command(context, name)
         assert command is not None and (command.help or "").strip()

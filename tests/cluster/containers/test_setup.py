@@ -21,7 +21,7 @@ from tests.support.documents import fences
 from tests.support.network.certificates import new_authority, put_pair
 from tests.support.released.earlier import COMMIT
 from tests.support.waiting import wait_until
-from tools.setup.kit import KEYS, parse
+from tools.clikit.recovery_kit import KEYS, parse
 
 pytestmark = [pytest.mark.outside, pytest.mark.timeout(3600)]
 

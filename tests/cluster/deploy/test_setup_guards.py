@@ -15,10 +15,10 @@ import pytest
 from atoll.errors import AtollError
 from peer.runtime.machine import mounts
 from tests.support.deploy.stand_in import LocalHosts
+from tools.clikit import recovery_kit as kits
 from tools.clikit import session
+from tools.clikit.recovery_kit import CLUSTER, MASTER
 from tools.setup import checks, command, firewall, host, steps, system
-from tools.setup import kit as kits
-from tools.setup.kit import CLUSTER, MASTER
 
 
 @pytest.fixture

@@ -15,8 +15,8 @@ from tests.support.deploy.stories import found, names, store, take_kit
 from tests.support.network.certificates import new_authority, put_pair
 from tests.support.waiting import wait_until
 from tools.clikit.exits import PARTLY
+from tools.clikit.recovery_kit import KEYS, parse
 from tools.setup import steps
-from tools.setup.kit import KEYS, parse
 
 
 @pytest.fixture

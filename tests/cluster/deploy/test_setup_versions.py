@@ -29,9 +29,9 @@ from ring.levels import FLOOR, WIRE_LEVEL
 from ring.members import Member
 from tests.support.deploy.stand_in import LocalHost, LocalHosts
 from tools.clikit import local_peer
+from tools.clikit.recovery_kit import CLUSTER
 from tools.setup import steps
 from tools.setup.host import Host, observe_host
-from tools.setup.kit import CLUSTER
 from tools.setup.versions import MIN_WIRE_LEVEL, Versions
 
 pytestmark = pytest.mark.slow

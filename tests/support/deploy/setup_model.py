@@ -21,6 +21,10 @@ from peer.objects.encryption.masters import fingerprint_of
 from peer.runtime.machine.disk_scan import DiskScan
 from peer.services.backup.takeover import RestoreState, TakeoverDecision, TargetChange, decide_takeover
 from peer.services.backup.target import ciphers
+from tools.clikit import recovery_kit as kits
+from tools.clikit import setup_state
+from tools.clikit.recovery_kit import CLUSTER, KEYS, MASTER, ROOT, Kit, KitTarget
+from tools.clikit.setup_state import SetupState
 from tools.restoring.choosing.choice import Verdict
 from tools.restoring.choosing.comparing import Comparison
 from tools.setup import (
@@ -30,18 +34,14 @@ from tools.setup import (
     from_backup,
     messages,
     run,
-    state,
     steps,
     summary,
     system,
     verify,
 )
-from tools.setup import kit as kits
 from tools.setup.host import Host
-from tools.setup.kit import CLUSTER, KEYS, MASTER, ROOT, Kit, KitTarget
 from tools.setup.options import SECRET_FILES
 from tools.setup.plan import Answers
-from tools.setup.state import SetupState
 
 DISK, HOME = Path("/mnt/disk"), "/home/ann"
 CREDENTIALS = {"access_key": "a", "secret_key": "s"}
@@ -233,9 +233,14 @@ class Edges:
             check_kit=nothing,
         )
         edges = {
-            system: {"has_systemd": lambda: True, "refuse_hidden_program": nothing, "lock": nullcontext},
-            state: {"os": os},
-            SetupState: {"read": self._read_state, "save": lambda saved: self._save_state(saved)},
+            system: {
+                "has_systemd": lambda: True,
+                "refuse_hidden_program": nothing,
+                "lock": nullcontext,
+                "read_state": self._read_state,
+                "save_state": self._save_state,
+            },
+            setup_state: {"os": os},
             kits: {"read": self._read_kit},
             ciphers: {
                 "for_recipient": for_recipient,
@@ -422,17 +427,17 @@ class Edges:
         self._step()
 
     def _write_kit(self, plan) -> None:
-        plan.state.save()
+        system.save_state(plan.state)
         assert plan.work.kit not in self.machine.files, "SETUP-2: a kit is overwritten"
         self.machine.files[plan.work.kit] = plan.kit.text()
         self._step()
         plan.state.kits.append(plan.work.kit)
         plan.state.edition = plan.kit.edition
-        plan.state.save()
+        system.save_state(plan.state)
 
     def _start(self, plan, directories, move_plan=None) -> Host:
         machine = self.machine
-        plan.state.save()
+        system.save_state(plan.state)
         for name in filter(plan.secret_files.__contains__, SECRET_FILES):
             machine.secrets[name] = plan.secret_files[name]
             self._step()
@@ -468,7 +473,7 @@ class Edges:
             self.machine.files[plan.work.kit] = kit.text()
             self._step()
         plan.work.has_root_key = True
-        plan.state.save()
+        system.save_state(plan.state)
         return self._host()
 
     def _switch_webhooks(self, _host, verb: str) -> None:

@@ -28,9 +28,9 @@ from tests.support.restore.reference import BUCKET, Diary
 from tools.cli.backup import commands  # noqa: F401  (before anything is replaced)
 from tools.cli.root import run
 from tools.clikit.parallel import JobResult
+from tools.clikit.recovery_kit import KIT, Kit, KitTarget
 from tools.lab.sim.backup.target import MemoryStore
 from tools.restoring.reading.source import Source
-from tools.setup.kit import KIT, Kit, KitTarget
 
 SALT = bytes(32)
 KEEP_S = 30 * 86_400
@@ -269,8 +269,8 @@ def commands_in_memory(places=("/a", "/b")):
         "tools.cli.backup.restore.open_source": functools.partial(_Source, loop),
         "tools.cli.backup.restore._is_kit": lambda place: place == "KIT",
         "tools.cli.backup.restore.connect": lambda: _RUNNING["world"].cluster,
-        "tools.setup.kit.read": lambda _: kit,
-        "tools.setup.kit.read_input": lambda _: kit.text(),
+        "tools.clikit.recovery_kit.read": lambda _: kit,
+        "tools.clikit.recovery_kit.read_input": lambda _: kit.text(),
         "tools.restoring.sending.uploading.run_parallel": _in_turn,
         "tools.restoring.sending.sender.RestoreHeartbeat": lambda *_: SimpleNamespace(
             start=int, send_now=int, stop=int

@@ -19,17 +19,28 @@ from msgspec import structs
 from atoll.errors import AtollError
 from peer.runtime.machine.mounts import location_of
 from tests import ROOT
+from tools.clikit.recovery_kit import (
+    CLUSTER,
+    INVITATION,
+    KEYS,
+    KIT,
+    MASTER,
+    Kit,
+    KitTarget,
+    is_kit,
+    parse,
+    read,
+)
+from tools.clikit.setup_state import PendingWork, SetupState, Task
 from tools.setup import facts, options, rules, steps, system
 from tools.setup.facts import ClusterFacts, PlaceStatus, observe
 from tools.setup.host import Host, observe_host
-from tools.setup.kit import CLUSTER, INVITATION, KEYS, KIT, MASTER, Kit, KitTarget, is_kit, parse, read
 from tools.setup.kit_rules import KitAdvice, choose_advice, earlier_keys
 from tools.setup.plan import Answers, SetupPlan
 from tools.setup.plan_answers import apply_answers
 from tools.setup.plan_backups import apply_backup_option
 from tools.setup.plan_kit import decide_kit
 from tools.setup.run import SetupRun
-from tools.setup.state import PendingWork, SetupState, Task
 
 TEXT = (ROOT / "tests/data/kit-1.txt").read_text()
 NEWER = "ee" * 32
@@ -171,7 +182,7 @@ class Machine:
         self.etc.mkdir()
 
     def plan(self, kit=None, existing=(), **answers):
-        state = SetupState.read()
+        state = system.read_state()
         plan = SetupPlan(
             observe(observe_host([self.disk]), state, kit, answers.get("kit"), answers.get("advertise")),
             state,
@@ -194,7 +205,7 @@ class Machine:
             (self.etc / path.name).write_text(text)
         self.hold(plan.kit)
         plan.work.has_root_key = True
-        plan.state.save()
+        system.save_state(plan.state)
         return plan
 
     def hold(self, kit, **remembered):
@@ -278,7 +289,7 @@ def test_an_old_kit_neither_opens_registration_again_nor_keeps_the_disks_from_st
 def test_an_invitation_passes_on_that_registration_was_removed(machine):
     first = machine.begin(machine.plan())
     first.state.work = PendingWork()
-    first.state.save()
+    system.save_state(first.state)
     toml = machine.etc / "atoll.toml"
     toml.write_text(f'{toml.read_text()}\nregistration = "open"\n')
     plan = machine.plan(structs.replace(first.kit, atoll=INVITATION))

@@ -28,7 +28,7 @@ from tests.support.deploy.setup_model import (
     parsed,
 )
 from tests.support.effort import SEED, few, seconds
-from tools.setup.kit import CLUSTER, INVITATION, KEYS, MASTER, ROOT, Kit
+from tools.clikit.recovery_kit import CLUSTER, INVITATION, KEYS, MASTER, ROOT, Kit
 from tools.setup.kit_rules import KitAdvice
 
 PLACES = ("/mnt/usb/atoll", "https://store.test/copy", "/mnt/usb2/atoll")

@@ -208,7 +208,7 @@ def test_a_disk_that_hangs_does_not_stop_a_server_that_warns(
         return True
 
     monkeypatch.setattr("peer.runtime.settings.is_initialised", hang)
-    monkeypatch.setattr("tools.cli.machine.serve_command.DISK_TIMEOUT_S", 0.01)
+    monkeypatch.setattr("tools.serve.command.DISK_TIMEOUT_S", 0.01)
     try:
         assert serve(ODD_DISK).code == 0 and not answered.is_set()
     finally:

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from tests.support.cli.runner import Atoll
-from tools.cli.machine.braces import paths, words
+from tools.serve.braces import paths, words
 
 
 @pytest.mark.parametrize(

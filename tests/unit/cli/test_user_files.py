@@ -11,7 +11,7 @@ from atoll.errors import AtollError, Invalid
 from peer.identity.access.identity import check_policy
 from peer.identity.access.policy import names_in
 from tests.support.cli.runner import Atoll
-from tools.setup import kit
+from tools.clikit import recovery_kit as kit
 
 AT = "--endpoint http://127.0.0.1:1"
 JSON_READERS = [

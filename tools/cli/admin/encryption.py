@@ -8,8 +8,8 @@ import click
 
 from tools.clikit.common_options import connects, lists
 from tools.clikit.output import emit_one
+from tools.clikit.recovery_kit import RENEW_ADVICE
 from tools.clikit.session import connect, note
-from tools.setup.kit import RENEW_ADVICE
 
 STAYS_SEALED = (
     "keep the master key: encrypted buckets need it, and the data disks stay sealed. They start only with it, or with a"

@@ -16,9 +16,9 @@ from tools.clikit import profiles
 from tools.clikit.common_options import confirms, connects, current, lists
 from tools.clikit.exits import PARTLY, need_linux
 from tools.clikit.output import count_text, emit_one
+from tools.clikit.recovery_kit import RENEW_ADVICE
 from tools.clikit.rules import excludes
 from tools.clikit.session import client_of, confirm, keys_in, note, resolve
-from tools.setup.kit import RENEW_ADVICE
 
 Keys = tuple[str, str]
 _QUESTION = "Programs that use it are refused from then on, and its share links end. Go on?"

@@ -27,9 +27,9 @@ from tools.clikit.exits import DEGRADED, DONE, PARTLY
 from tools.clikit.limits import Rate
 from tools.clikit.output import clean, emit, emit_one, write
 from tools.clikit.progress import Waiting
+from tools.clikit.recovery_kit import RENEW_ADVICE
 from tools.clikit.rules import COMMAND, Case, excludes, needs
 from tools.clikit.session import BucketName, confirm, connect, note, store_credentials
-from tools.setup.kit import RENEW_ADVICE
 
 if TYPE_CHECKING:
     from peer.base.reports.records import Backup

@@ -15,15 +15,15 @@ import click
 from click.core import ParameterSource
 
 from atoll.errors import AtollError, Invalid, NotFound, Unavailable
+from tools.clikit import recovery_kit as kits
 from tools.clikit.common_options import confirms, connects, lists
 from tools.clikit.config_file import ONLY_AS_FLAG
 from tools.clikit.moments import PastTime
 from tools.clikit.output import clean
 from tools.clikit.parallel import terminable
+from tools.clikit.recovery_kit import Kit, KitTarget
 from tools.clikit.rules import Case, excludes, needs
 from tools.clikit.session import connect, note, split_target, store_credentials
-from tools.setup import kit as kits
-from tools.setup.kit import Kit, KitTarget
 
 if TYPE_CHECKING:
     from peer.services.backup.target.ciphers import Cipher

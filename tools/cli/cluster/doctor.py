@@ -29,7 +29,7 @@ from tools.clikit.output import Records, clean, count_text, write
 from tools.clikit.owner import owner_of
 from tools.clikit.rules import needs
 from tools.clikit.session import client_of, keys_in, note, resolve
-from tools.setup.state import PendingWork, SetupState
+from tools.clikit.setup_state import STATE_FILE, PendingWork, SetupState
 
 SHOWN = frozenset({"data", "host", "port", "join"})
 """The options of `atoll peer` that --help lists here. The others are accepted as well."""
@@ -87,7 +87,7 @@ def _is_coloured() -> bool:
 def _findings(options: dict[str, Any]) -> Iterator[Finding]:
     yield from examine.machine()
     with suppress(OSError, Invalid):
-        yield from _setup_findings(SetupState.read())
+        yield from _setup_findings(SetupState.read(STATE_FILE))
     settings = current()
     if options["data"] is not None:
         try:

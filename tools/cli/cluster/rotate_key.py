@@ -11,8 +11,8 @@ from peer.base.reports.advice import NEW_KEY_ADVICE
 from tools.clikit.common_options import confirms, connects, lists
 from tools.clikit.exits import PARTLY, REFUSED
 from tools.clikit.output import count_text, emit_one
+from tools.clikit.recovery_kit import RENEW_ADVICE
 from tools.clikit.session import confirm, connect, note
-from tools.setup.kit import RENEW_ADVICE
 
 _CA_ADVICE = (
     "clients of `--tls auto` need the ca.pem that the peers have now, with both authorities"

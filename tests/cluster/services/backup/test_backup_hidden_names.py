@@ -23,7 +23,7 @@ from tests.support.importing import other_stores
 from tests.support.s3.comparison import Account
 from tools.cli.backup.restore import open_source
 from tools.cli.backup.text import settings
-from tools.setup.kit import Kit, KitTarget
+from tools.clikit.recovery_kit import Kit, KitTarget
 
 WORDS = ("divorce", "settlement", "diagnosis", "payslips", "mistress")
 DEEP = "payslips/" * 40

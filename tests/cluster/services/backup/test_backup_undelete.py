@@ -23,8 +23,8 @@ from tests.support.cluster import forked
 from tests.support.effort import only
 from tests.support.s3.comparison import Account
 from tests.support.waiting import wait_until
+from tools.clikit.recovery_kit import KIT, Kit, KitTarget
 from tools.dev.layout import peer_environment
-from tools.setup.kit import KIT, Kit, KitTarget
 
 NUMBERS = count()
 TRIP = {f"trip/{number}": b"%d" % number for number in range(5)}

@@ -17,7 +17,7 @@ from peer.storage.datadir import MIN_FREE_BYTES, DataDir
 from peer.storage.syscalls import FileSystem
 from tests.support.storage.moves import FILES, Killed, interrupted, move, reset
 from tools.cli import root
-from tools.cli.machine import move_databases
+from tools.serve import move_databases
 
 
 @pytest.fixture(autouse=True)

@@ -28,7 +28,7 @@ from peer.storage.datadir import DataDir
 from ring.changes import drained, joined, removed
 from tests import ROOT
 from tests.support.storage.disk_model import peers, states
-from tools.cli.machine.serve_command import serve
+from tools.serve.command import serve
 
 NOWHERE = NetworkIdentity("", "", "nas", False)
 JOIN = (("nas-2", 7402),)

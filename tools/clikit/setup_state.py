@@ -2,7 +2,7 @@
 
 A run saves its intent here before it changes anything, so that the next run can finish after a crash (SETUP-3). The
 file also records whether this cluster was restored from a backup. It holds no secret. Field names are stored, so they
-cannot be renamed.
+cannot be renamed. `atoll doctor` reads the file, too.
 """
 
 from __future__ import annotations
@@ -10,12 +10,14 @@ from __future__ import annotations
 import os
 from datetime import datetime
 from enum import Enum, auto
+from pathlib import Path
 
 import msgspec
 
 from atoll.errors import Invalid
-from tools.setup import system
-from tools.setup.kit import Kit, KitTarget
+from tools.clikit.recovery_kit import Kit, KitTarget
+
+STATE_FILE = Path("/etc/atoll/setup.json")
 
 
 class Task(Enum):
@@ -136,14 +138,10 @@ class SetupState(msgspec.Struct, omit_defaults=True):
         return list(filter(os.path.isfile, self.kits))
 
     @staticmethod
-    def read() -> SetupState:
-        file = system.ETC / "setup.json"
+    def read(file: Path) -> SetupState:
         try:
             return msgspec.json.decode(file.read_bytes(), type=SetupState)
         except FileNotFoundError:
             return SetupState()
         except msgspec.DecodeError:
             raise Invalid(f"{file} is damaged; remove it, and run `atoll setup` again") from None
-
-    def save(self) -> None:
-        system.write_file(system.ETC / "setup.json", msgspec.json.encode(self).decode() + "\n", 0o644)

@@ -20,7 +20,6 @@ from peer.base.imports import import_server
 from peer.runtime import settings
 from peer.runtime.machine.settings import MachineConfig, parse_code
 from tools.apply.command import apply_at_start, startup_spec
-from tools.cli.machine import braces
 from tools.cli.machine.mistakes import check_unread_settings, directory_mistake, refuse_wrong_directories
 from tools.cli.machine.peer_command import Given, Sectioned, peer_options
 from tools.cli.root import cli
@@ -29,6 +28,7 @@ from tools.clikit.config_file import defaults_for, read_config, refuse_mistakes
 from tools.clikit.local_peer import local_client
 from tools.clikit.rules import excludes
 from tools.clikit.user_files import with_home
+from tools.serve import braces
 
 _HELP = {
     "name": "The peers are NAME-disk1 and so on.  [the zone]",
@@ -129,7 +129,7 @@ def serve(
     listed = file is not None and source is ParameterSource.DEFAULT_MAP and not directories
     # Imported here, so that other commands do not import a peer.
     if rows is not None:
-        import_module("tools.cli.machine.move_databases").offer_move(machine)
+        import_module("tools.serve.move_databases").offer_move(machine)
     exit_code: int = import_server("peer.runtime.machine.supervisor").serve(
         machine,
         partial(_listed_in, file.path) if file is not None and listed else lambda: paths,
@@ -139,7 +139,7 @@ def serve(
 
 
 def _zone_of_setup(config: Path) -> list[str]:
-    """What `atoll setup --zone` has noted beside the settings file, if anything (`tools.setup.state`)."""
+    """What `atoll setup --zone` has noted beside the settings file, if anything (`tools.clikit.setup_state`)."""
     try:
         return [json.loads(config.with_name("setup.json").read_bytes())["zone"]]
     except OSError, ValueError, LookupError, TypeError:

@@ -22,7 +22,7 @@ import msgspec
 from atoll.base.documents import character_note
 from atoll.base.textfile import MAX_BYTES, read_bytes, text_of
 from atoll.errors import Invalid
-from tools.setup import unwrap
+from tools.clikit import unwrap
 
 KIT: Final = "recovery kit"
 INVITATION: Final = "invitation"
