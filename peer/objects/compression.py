@@ -20,6 +20,9 @@ from atoll.errors import Corrupt
 ZSTD_LEVEL: Final = 1
 SAMPLES: Final = 8
 SAMPLE_BYTES: Final = 2048
+STEP_BYTES: Final = (32 + 64 + 256) << 10
+"""How much one call decompresses: the first three of the growing blocks in which Python collects the output. A whole chunk
+in one call costs a get about 50 % more CPU, for fresh memory. Smaller steps take the interpreter lock more often."""
 
 
 class _PerThread(threading.local):
@@ -48,15 +51,21 @@ def compress_chunk(plain: bytes | memoryview) -> bytes | None:
     return frame if 8 * len(frame) <= 7 * len(plain) else None
 
 
-def decompress_chunk(frame: bytes | memoryview, length: int, chunk_bytes: int) -> bytes:
-    """Return the `length` plain bytes of a frame. Raises Corrupt if it holds anything else (PACK-2)."""
-    decompressor = ZstdDecompressor()  # it cannot be used for a second frame
+def decompress_chunk(frame: bytes | memoryview, length: int, buffer: memoryview) -> memoryview:
+    """Write the `length` plain bytes of a frame to the start of a chunk's `buffer`, and return them. The frame may lie in
+    that buffer. Raises Corrupt if it holds anything else (PACK-2)."""
+    decompressor, done = ZstdDecompressor(), 0  # a decompressor serves only one frame
     try:
         # zstd's window is no larger than the size that the frame states.
-        if 0 < length <= chunk_bytes and get_frame_info(frame).decompressed_size == length:
-            plain = decompressor.decompress(frame, max_length=length)
-            if len(plain) == length and decompressor.eof and not decompressor.unused_data:
-                return plain
+        if 0 < length <= len(buffer) and get_frame_info(frame).decompressed_size == length:
+            while step := decompressor.decompress(frame, min(STEP_BYTES, length - done)):
+                frame = b""  # the decompressor has copied the rest, so the buffer is free
+                buffer[done : done + len(step)] = step
+                done += len(step)
+                if decompressor.eof:
+                    break
     except ZstdError as error:
         raise Corrupt(f"a compressed chunk cannot be unpacked ({error})") from error
-    raise Corrupt("a compressed chunk does not have the length that its object lists")
+    if done != length or not decompressor.eof or decompressor.unused_data:
+        raise Corrupt("a compressed chunk does not have the length that its object lists")
+    return buffer[:length]

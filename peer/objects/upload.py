@@ -320,7 +320,9 @@ class Uploads:
             def decode() -> None:
                 lease.select(piece.decrypt(cipher, lease.data))
                 if piece.saved:
-                    lease.fill(decompress_chunk(lease.data, piece.length, lease.buffer.capacity))
+                    frame = lease.data
+                    decompress_chunk(frame, piece.length, lease.select(lease.buffer.capacity))
+                    lease.select(piece.length)
 
             if piece.tagged and not piece.saved:
                 await self.work(piece.length // TAGGED_DISCOUNT, decode)

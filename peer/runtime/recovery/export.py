@@ -151,7 +151,11 @@ class Export:
             for piece in run.pieces(self._chunk(run.manifest) if run.manifest else run.listed):
                 chunk = memoryview(bytearray(self._chunk(piece.name)))
                 data = bytes(chunk[: piece.decrypt(cipher, chunk)])
-                yield decompress_chunk(data, piece.length, self._chunk_bytes) if piece.saved else data
+                if piece.saved:
+                    data = bytes(
+                        decompress_chunk(data, piece.length, memoryview(bytearray(self._chunk_bytes)))
+                    )
+                yield data
 
     def streams(self, found: Found) -> Iterator[dict[str, int | str]]:
         """Offset, size and nonce (base64) of each stretch that a key of the client encrypts by itself: the parts, or

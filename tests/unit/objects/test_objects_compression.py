@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from atoll.base.etag import etag_of
 from atoll.errors import Corrupt
-from peer.objects.compression import compress_chunk, decompress_chunk, looks_compressible
+from peer.objects.compression import STEP_BYTES, compress_chunk, decompress_chunk, looks_compressible
 from peer.objects.encryption.customer import CustomerKey
 from peer.objects.encryption.masters import Masters
 from peer.objects.heads import CHUNKS, ENABLED, MANIFEST, PACKED, PACKED_MANIFESTS, PIECES, Head
@@ -48,6 +48,12 @@ MIXED = text(2 * CHUNK) + NOISE[:CHUNK] + text(CHUNK + 500, b"end")
 # --- one chunk
 
 
+def unpacked(frame: bytes, length: int, chunk_bytes: int = CHUNK) -> bytes:
+    """Decompress in the buffer that holds the frame, as a get does."""
+    buffer = memoryview(bytearray(frame.ljust(chunk_bytes)))
+    return bytes(decompress_chunk(buffer[: len(frame)], length, buffer[:chunk_bytes]))
+
+
 @settings(max_examples=examples(100), deadline=None)
 @given(st.lists(st.tuples(st.booleans(), st.integers(1, 9000)), min_size=1, max_size=7))
 def test_a_frame_gains_an_eighth_and_unpacks_to_its_chunk(runs: list[tuple[bool, int]]) -> None:
@@ -56,9 +62,19 @@ def test_a_frame_gains_an_eighth_and_unpacks_to_its_chunk(runs: list[tuple[bool,
         NOISE[9000 * at :][:size] if noisy else bytes(size) for at, (noisy, size) in enumerate(runs)
     )
     if (frame := compress_chunk(chunk)) is not None:
-        assert 8 * len(frame) <= 7 * len(chunk) and decompress_chunk(frame, len(chunk), CHUNK) == chunk
+        assert 8 * len(frame) <= 7 * len(chunk) and unpacked(frame, len(chunk)) == chunk
     else:
         assert sum(size for noisy, size in runs if not noisy) < len(chunk) / 4 + 100
+
+
+@pytest.mark.parametrize("size", [STEP_BYTES, STEP_BYTES + 1, 3 * STEP_BYTES])
+def test_a_chunk_of_several_steps_overwrites_its_own_frame(size: int) -> None:
+    chunk = (text(size // 2) + NOISE)[:size]
+    frame = compress_chunk(chunk)
+    assert frame is not None and unpacked(frame, size, size) == chunk
+    for damaged in (frame[:-1], frame[: len(frame) // 2], frame + b"x"):
+        with pytest.raises(Corrupt):
+            unpacked(damaged, size, size)
 
 
 def test_the_sample_comes_from_all_over_the_chunk() -> None:
@@ -78,7 +94,7 @@ def test_a_frame_with_other_content_than_its_entry_says_is_corrupt_in_bounded_me
     honest = zstd.compress
     silent = partial(zstd.compress, options={zstd.CompressionParameter.content_size_flag: 0})
     good, huge = honest(text(5000)), 64 << 20
-    assert decompress_chunk(stating(5000, silent(text(5000))), 5000, CHUNK) == text(5000)
+    assert unpacked(stating(5000, silent(text(5000))), 5000) == text(5000)
     bad = [
         (good, 4999), (good, 5001), (good[:-1], 5000), (good + good, 5000), (good + b"x", 5000), (b"", 5000),
         (NOISE[:99], 5000), (honest(b""), 0), (silent(text(5000)), 5000), (honest(bytes(huge)), 5000),
@@ -90,11 +106,11 @@ def test_a_frame_with_other_content_than_its_entry_says_is_corrupt_in_bounded_me
     try:
         for frame, length in bad:
             with pytest.raises(Corrupt):
-                decompress_chunk(frame, length, CHUNK)
+                unpacked(frame, length)
         assert tracemalloc.get_traced_memory()[1] < 4 * CHUNK
     finally:
         tracemalloc.stop()
-    assert decompress_chunk(good, 5000, CHUNK) == text(5000)
+    assert unpacked(good, 5000) == text(5000)
 
 
 # --- objects
