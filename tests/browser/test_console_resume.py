@@ -248,20 +248,20 @@ def test_replace_holds_only_for_the_version_that_was_shown(
 def test_a_replacement_whose_answer_is_lost_causes_no_question(
     cluster: ClusterWorld, page: Page, trip: Path
 ) -> None:
-    """Goal: that holds also if the old file was deleted. No file is large, as routing would copy its bytes slowly."""
+    """Goal: that holds for a form, and for the put that follows it if the old file was deleted."""
     ann = Owner(cluster, page, "resume-lost")
     ann.store("trip/b.txt", "trip/c.txt", body=b"old")
-    unanswered = {"b.txt", "c.txt"}
+    unanswered = {"POST", "PUT"}
 
     def lose_answer(route: Route) -> None:
-        name, response = route.request.url[-5:], route.fetch(post_data=b"local")
-        if response.ok and name in unanswered:
-            unanswered.remove(name)
+        response = route.fetch()
+        if response.ok and route.request.method in unanswered:
+            unanswered.remove(route.request.method)
             route.abort()
         else:
             route.fulfill(response=response)
 
-    page.context.route(re.compile(r"/objects/trip%2F[bc]\.txt$"), lose_answer)
+    page.context.route(re.compile(r"/upload\?|/objects/trip%2Fb\.txt$"), lose_answer)
     drop(page, trip)
     until(page, "Replace", "dialog")
     assert ann.call("DELETE", "/v1/buckets/<drive>/objects/trip/b.txt").status in (200, 204)
@@ -269,6 +269,36 @@ def test_a_replacement_whose_answer_is_lost_causes_no_question(
     expect(page.locator(".tray h2").first).to_have_text("4 files stored")
     assert not unanswered
     assert list(stored(ann).values()) == [5] * 4
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_ignored", [False, True])
+def test_small_replacements_share_a_form(
+    cluster: ClusterWorld, page: Page, trip: Path, is_ignored: bool
+) -> None:
+    """Goal: only what the form has left out is sent singly. A peer that ignores the conditions of fields replaces nothing
+    by a form, and so overwrites no edit."""
+    ann = Owner(cluster, page, f"resume-form-{is_ignored:d}")
+    ann.store("trip/a.txt", "trip/b.txt", "trip/c.txt", body=b"old")
+    singly: list[str] = []
+    page.context.on("request", lambda sent: sent.method == "PUT" and singly.append(sent.url[-5:]))
+    if is_ignored:
+
+        def without_conditions(route: Route) -> None:
+            script = route.fetch()
+            route.fulfill(response=script, body=script.text().replace("ifMatch(read.entry.replace)", "{}"))
+
+        page.context.route("**/upload/worker.js", without_conditions)
+        page.reload()
+        load_rest(page)
+    drop(page, trip)
+    until(page, "Replace", "dialog")
+    ann.store("trip/b.txt", body=b"edited")
+    answer(page, "Replace")
+    expect(page.locator(".tray h2").first).to_have_text(re.compile("stored"))
+    assert list(stored(ann).values()) == [5, len("edited"), 5, 5]
+    assert page.get_by_role("button", name="Decide").is_visible()
+    assert sorted(singly) == (["a.txt", "b.txt", "c.txt"] if is_ignored else ["b.txt"])
 
 
 @pytest.mark.slow

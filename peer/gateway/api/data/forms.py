@@ -14,17 +14,17 @@ from aiohttp.multipart import BodyPartReader
 from msgspec import UNSET, Struct, UnsetType
 from multidict import CIMultiDict
 
-from atoll.errors import AtollError, Conflict, Invalid, invalid_argument
+from atoll.errors import AtollError, Conflict, Invalid, NotFound, invalid_argument
 from peer.base.shapes import about
 from peer.gateway.api.context import Call
 from peer.gateway.api.data.objects import Stored, operation_of
 from peer.gateway.api.declare import OPERATION, Header, Raw, route
 from peer.gateway.api.headers import DEFAULT_TYPE, METADATA_PREFIX
 from peer.gateway.http.bodies import BODY_ERRORS, Body
-from peer.gateway.http.conditions import write_conditions
+from peer.gateway.http.conditions import parse_etags, write_conditions
 from peer.gateway.http.dispositions import names_in
 from peer.gateway.http.formparts import Form, FormPart
-from peer.gateway.http.headers import content_type_of, metadata_of
+from peer.gateway.http.headers import content_type_of, header_of, metadata_of
 from peer.identity.access.actions import Action
 from peer.identity.access.gate import Permit
 from peer.objects.conditions import Conditions
@@ -46,13 +46,13 @@ class StoredFiles(Struct):
 
     objects: list[Stored]
     taken: list[str] | UnsetType = UNSET
-    """With If-None-Match: the object names that exist already. Nothing was stored under them."""
+    """The object names that exist already, or for which a field's If-Match does not hold. Nothing was stored under them."""
 
 
 @route(
     "POST /v1/buckets/{bucket}/upload", "upload_form", Action.PutObject, by_handler=True,
     raw=Raw("A form with the files.", _FORM), errors=[409, 412],
-    headers=[Header("If-None-Match", "Only `*` is accepted, with which no object is replaced.", r"^\*$"), OPERATION],
+    headers=[Header("If-None-Match", "Only `*` is accepted: fields without If-Match replace nothing.", r"^\*$"), OPERATION],
 )  # fmt: skip
 async def upload_form(
     call: Call,
@@ -64,7 +64,8 @@ async def upload_form(
 
     Each field named `file` is stored under its file name, and other fields are skipped. A field may have its own
     Content-Digest and x-atoll-meta-* headers. After an error, the message names the files that were stored before it. With
-    `If-None-Match: *`, files whose names are taken are left out. If all names are taken, the status is 412.
+    `If-None-Match: *`, files whose names are taken are left out. A field with its own If-Match instead replaces the object
+    that has this ETag, or is left out. If all files are left out, the status is 412.
     """
     request = call.request
     if not request.headers.get("Content-Type", "").lower().startswith("multipart/form-data"):
@@ -96,7 +97,7 @@ async def upload_form(
         body.done()
     stored, taken = form_files.stored, form_files.taken
     if taken and not stored:
-        raise Conflict("all of these objects exist already")
+        raise Conflict("all of these objects exist already, or their If-Match does not hold")
     if not stored:
         raise invalid_argument(
             "the form has no `file` field with a file name; send one as curl -F file=@NAME does"
@@ -136,7 +137,7 @@ class FormFiles:
         self._occurrences: Counter[bytes] = Counter()
         self._writes: dict[bytes, asyncio.Task[None]] = {}
         self._results: dict[int, Stored | str] = {}
-        """Results by the position of the files in the form: the object, or only its key if it existed already."""
+        """Results by the position of the files in the form: the object, or only its key if its condition failed."""
         self._error: BaseException | None = None
 
     @property
@@ -146,12 +147,15 @@ class FormFiles:
 
     @property
     def taken(self) -> list[str]:
-        """The keys that were skipped because they existed already, in the order of the form."""
+        """The keys that were skipped because their conditions failed, in the order of the form."""
         return [result for _, result in sorted(self._results.items()) if isinstance(result, str)]
 
     async def take(self, permit: Permit, key: bytes, source: FormPart, headers: Mapping[str, str]) -> None:
         """Store the next file. A small one is stored in the background; a later `take` or `__aexit__` raises its error."""
         attributes = _attributes_of(headers)
+        conditions = self._conditions
+        if etags := parse_etags(header_of(headers, "If-Match"), "If-Match"):
+            conditions = await permit.guarded(Conditions(if_match=etags))
         self._occurrences[key] += 1
         index, occurrence = self._occurrences.total(), self._occurrences[key]
         body = ReadAhead(source)
@@ -162,24 +166,21 @@ class FormFiles:
             await asyncio.wait(self._writes.values(), return_when=asyncio.FIRST_COMPLETED)
         if self._error is not None:
             raise self._error
-        storing = self._store(permit, index, key, body, body.size if whole else None, attributes, occurrence)
+        operation = self._operation and _file_operation(self._operation, occurrence, key)
+        put = ObjectPut(attributes, body.size if whole else None, conditions, operation)
+        storing = self._store(permit, index, key, body, put)
         if not whole:
             return await storing
         task = self._writes[key] = asyncio.create_task(storing)
         task.add_done_callback(partial(self._on_write_done, key))
         return None
 
-    async def _store(
-        self, permit: Permit, index: int, key: bytes, body: ReadAhead, size: int | None, attributes: Attributes,
-        occurrence: int,
-    ) -> None:  # fmt: skip
-        """`occurrence` is 1 for the form's first file with this key, 2 for the second, and so on."""
-        operation = self._operation and _file_operation(self._operation, occurrence, key)
-        put = ObjectPut(attributes, size, self._conditions, operation)
+    async def _store(self, permit: Permit, index: int, key: bytes, body: ReadAhead, put: ObjectPut) -> None:
         try:
             head = await permit.objects.write(self._bucket, key, body, put)
-        except Conflict as conflict:
-            if self._conditions is None or conflict.retry:
+        except (Conflict, NotFound) as error:
+            is_unmet = not error.retry if isinstance(error, Conflict) else error.code == "NoSuchKey"
+            if put.conditions is None or not is_unmet:
                 raise
             self._results[index] = key.decode()
         else:
@@ -236,7 +237,9 @@ class ReadAhead:
 
 
 def _file_operation(form_id: bytes, occurrence: int, key: bytes) -> bytes:
-    """Derive a file's operation id. It stays the same if the form is sent again, even with fewer files."""
+    """Derive a file's operation id. It stays the same if the form is sent again, even with fewer files.
+
+    `occurrence` is 1 for the form's first file with this key, 2 for the second, and so on."""
     return hashlib.sha256(form_id + occurrence.to_bytes(4, "big") + key).digest()[: len(form_id)]
 
 

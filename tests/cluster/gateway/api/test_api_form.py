@@ -177,6 +177,24 @@ def test_a_form_with_if_none_match_skips_and_lists_existing_keys(cluster: Cluste
     assert upload(cluster, bucket, body).json["objects"][0]["key"] == "there"
 
 
+def test_a_field_with_if_match_replaces_only_that_object(cluster: ClusterWorld, bucket: str) -> None:
+    """Goal: a field's condition holds for that field alone, and a repeated form gets the same answer."""
+    objects = f"/v1/buckets/{bucket}/objects"
+    shown = cluster.call("PUT", f"{objects}/same", b"old").json["etag"]
+    cluster.call("PUT", f"{objects}/plain", b"old")
+    cluster.call("PUT", f"{objects}/edited", b"edited")
+    condition = f'If-Match: "{shown}"'.encode()
+    fields = [field(b"file", name, b"newer", condition) for name in (b"same", b"edited", b"gone")]
+    body = form(*fields, field(b"file", b"plain", b"newer"))
+    for _ in range(2):
+        answer = upload(cluster, bucket, body, if_none_match="*", x_atoll_operation="00112233445566ff")
+        assert answer.json["taken"] == ["edited", "gone", "plain"]
+    sizes = {one["key"]: one["size"] for one in cluster.call("GET", objects).json["objects"]}
+    assert sizes == {"edited": 6, "plain": 3, "same": 5}
+    assert upload(cluster, bucket, form(*fields)).status == 412
+    assert upload(cluster, bucket, form(field(b"file", b"same", b"x", b'If-Match: "'))).status == 400
+
+
 def test_files_are_listed_in_the_forms_order_and_the_last_of_a_name_wins(
     cluster: ClusterWorld, bucket: str
 ) -> None:

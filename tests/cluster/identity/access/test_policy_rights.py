@@ -142,6 +142,9 @@ def test_only_a_sender_that_may_see_an_etag_compares_it(home: Home, by: str) -> 
     )
     for method in ("PUT", "DELETE"):
         assert home.api(key, method, f"/v1/buckets/{home.name}/objects/a", If_Match='"guess"').status == 403
+    form = b'--B\r\nContent-Disposition: form-data; name="file"; filename="a"\r\nIf-Match: "guess"\r\n\r\nx\r\n--B--\r\n'
+    sent = {"Authorization": f"Bearer {':'.join(key)}", "Content-Type": "multipart/form-data; boundary=B"}
+    assert "right to read" in home.world.call("POST", f"/v1/buckets/{home.name}/upload", form, sent).message
     assert not is_denied(s3.put_object, Bucket=home.name, Key="new", IfNoneMatch="*")
     lister = home.under(writes, statement("Allow", "ListBucket"))
     assert not is_denied(lister.delete_object, **a, IfMatch=home.s3.head_object(**a)["ETag"])

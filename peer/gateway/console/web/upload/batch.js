@@ -13,7 +13,8 @@ import { LARGE } from "./sizes.js";
 /**
  * @typedef {object} Carrier Requests to one peer. Throws the errors of `peers`.
  * @property {(entry: Entry) => Promise<Read>} read Throws Refused if the file has changed or is gone.
- * @property {(origin: string, files: Read[], operation: string, sent: (bytes: number) => void, stop: AbortSignal) => Promise<string[]>} form Stores the files. One with `replace` comes alone. Resolves to the paths whose names are taken. Repeated with the same `operation`, it gives the same answer.
+ * @property {(origin: string, files: Read[], operation: string, sent: (bytes: number) => void, stop: AbortSignal) => Promise<string[]>} form Stores the files. Resolves to the paths of those that were left out: their names are taken, or they did not replace their objects. Repeated with the same `operation`, it gives the same answer.
+ * @property {Carrier["form"]} put Like `form`, for one file. Leaves it out only if its name has an object that it may not replace.
  * @property {(entry: Entry) => import("./engine.js").Transport} parts
  */
 /** @typedef {import("./engine.js").Means} Means */
@@ -25,15 +26,15 @@ const FORM_BYTES = 8 * MIB;
 
 /** @param {Entry} entry */
 const sizeOf = (entry) => entry.file?.size ?? 0;
+/** @param {Read[]} read */
+const bytesIn = (read) => read.reduce((sum, one) => sum + one.bytes.length, 0);
 
-/** Divides the files into forms, in their order, as many as fit into each. A form takes no ETag as its condition, so a
- * file that replaces another goes alone.
- * @param {Entry[]} files */
+/** Divides the files into forms, in their order, as many as fit into each. @param {Entry[]} files */
 export function* forms(files) {
   /** @type {Entry[]} */
   let some = [];
   let bytes = 0;
-  for (const one of files.filter((one) => !one.replace)) {
+  for (const one of files) {
     if (some.length && (some.length === FORM_FILES || bytes + sizeOf(one) > FORM_BYTES)) {
       yield some;
       some = [];
@@ -43,7 +44,6 @@ export function* forms(files) {
     bytes += sizeOf(one);
   }
   if (some.length) yield some;
-  for (const one of files) if (one.replace) yield [one];
 }
 
 export class Batch {
@@ -89,7 +89,15 @@ export class Batch {
   async #together(some, operation, means) {
     await means.gate.passed(means.stop);
     const read = (await Promise.all(some.map((one) => this.#read(one)))).filter((one) => one !== null);
-    if (read.length) await this.#form(read, operation, means);
+    const left = read.length ? await this.#send("form", read, operation, means) : [];
+    for (const one of left) {
+      // A form also leaves out a replacement if the old file is gone, or if the peer ignores a field's If-Match.
+      if (one.entry.replace) await means.gate.passed(means.stop);
+      const isTaken = !one.entry.replace || (await this.#send("put", [one], operation, means)).length > 0;
+      if (!isTaken) continue;
+      this.taken.push(one.entry.path);
+      this.#note({ sent: 0 }, one.bytes.length);
+    }
   }
 
   /** Reads a file into memory; null if it was refused. @param {Entry} entry */
@@ -102,33 +110,36 @@ export class Batch {
     }
   }
 
-  /** Sends files in one form. If it is refused because of one of them, finds that one by halving.
-   * @param {Read[]} read @param {string} operation @param {Means} means */
-  async #form(read, operation, means) {
-    const size = read.reduce((sum, one) => sum + one.bytes.length, 0);
+  /** Sends files in one request, and resolves to those that were left out. If it is refused because of one of them, finds
+   * that one by halving.
+   * @param {"form" | "put"} way @param {Read[]} read @param {string} operation @param {Means} means @returns {Promise<Read[]>} */
+  async #send(way, read, operation, means) {
+    const size = bytesIn(read);
     const before = { sent: 0 };
     const sent = (/** @type {number} */ bytes) => this.#note(before, Math.min(bytes, size));
     const { peers, slots, stop } = means;
     try {
       const taken = await slots.use(() =>
-        peers.ask((origin) => this.carrier.form(origin, read, operation, sent, stop), stop)
+        peers.ask((origin) => this.carrier[way](origin, read, operation, sent, stop), stop)
       );
       const names = new Set(taken);
-      this.taken.push(...taken);
+      const left = read.filter((one) => names.has(one.entry.path));
       this.stored.push(...read.map((one) => one.entry.path).filter((path) => !names.has(path)));
-      sent(size);
+      sent(size - bytesIn(left));
+      return left;
     } catch (error) {
       sent(0);
       if (!(error instanceof Refused) || error.whole) throw error;
       const [first] = read;
-      if (read.length === 1 && first) this.#refused(first.entry.path, error);
-      else {
-        // One of the files is refused: send each half alone. The cluster recognises those that it has stored by the
-        // operation.
-        const half = Math.ceil(read.length / 2);
-        await this.#form(read.slice(0, half), operation, means);
-        await this.#form(read.slice(half), operation, means);
+      if (read.length === 1 && first) {
+        this.#refused(first.entry.path, error);
+        return [];
       }
+      // One of the files is refused: send each half alone. The cluster recognises those that it has stored by the
+      // operation.
+      const half = Math.ceil(read.length / 2);
+      const left = await this.#send(way, read.slice(0, half), operation, means);
+      return [...left, ...await this.#send(way, read.slice(half), operation, means)];
     }
   }
 

@@ -35,6 +35,8 @@ class Drive {
   written = 0;
   versions = 0;
   quota = Infinity;
+  /** Whether the fields of a form can have conditions of their own. */
+  readsFields = true;
 
   get used() {
     return [...this.uploads.values()].reduce((sum, one) => sum + sumOf(one.parts), this.written);
@@ -74,13 +76,14 @@ class Drive {
     return {
       read: async (entry) => ({ entry, bytes: new Uint8Array(), sha256: "", md5: "" }),
       form: async (_, files) => {
-        const replace = files[0]?.entry.replace;
         const taken = [];
         for (const { entry } of files) {
+          const replace = this.readsFields ? entry.replace : undefined;
           if (!(await request(() => this.store({ ...entry, replace })))) taken.push(entry.path);
         }
         return taken;
       },
+      put: (_, files) => request(() => files.flatMap(({ entry }) => (this.store(entry) ? [] : [entry.path]))),
       parts: (entry) => {
         const { size: bytes, lastModified: modified } = /** @type {File} */ (entry.file);
         const id = `${entry.path} ${bytes} ${modified}`;
@@ -197,6 +200,7 @@ function generated(seed) {
   let time = 1;
   const content = (/** @type {number} */ size) => ({ size, lastModified: time += 10_000 });
   const drive = new Drive();
+  drive.readsFields = seed % 2 === 0;
   /** @type {Map<string, Content | null>} */
   const local = new Map(below(3) ? [] : [["top/empty/", null]]);
   const way = /** @type {Way} */ (["replace", "both", "skip"][seed % 3]);

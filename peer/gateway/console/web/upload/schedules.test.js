@@ -262,6 +262,7 @@ function carrier(cluster, there, refuse = () => null) {
         }
         return taken;
       }),
+    put: () => Promise.reject(new Error("no file replaces another")),
     parts: () => cluster.transport(),
   };
 }

@@ -27,6 +27,7 @@ const SLOTS = 3;
 const ROWS_AT_ONCE = 3;
 const SUMMED_BYTES = 4 * 2 ** 20;
 const FILE = "x-atoll-meta-console-file";
+const OPERATION = "x-atoll-operation";
 const NAME_IS_FREE = { "if-none-match": "*" };
 const GONE = "The file has changed since it was chosen, or is gone.";
 
@@ -133,11 +134,14 @@ const digest = (sha256) => (sha256 ? { "content-digest": `sha-256=:${sha256}:` }
  * @param {File | null} file @param {string} md5 @returns {Record<string, string>} */
 const described = (file, md5) => (file ? { mtime: (file.lastModified / 1000).toFixed(3), md5chksum: md5 } : {});
 
+/** @param {string} etag */
+const ifMatch = (etag) => ({ "if-match": `"${etag}"` });
+
 /** Writes a file on condition that its name has the object that it may replace, or none.
  * @template T @param {Entry} entry @param {(condition: Record<string, string>) => Promise<T>} write */
 async function conditionally({ replace }, write) {
   try {
-    if (replace) return await write({ "if-match": `"${replace}"` });
+    if (replace) return await write(ifMatch(replace));
   } catch (error) {
     if (!(error instanceof Refused && error.code === "NoSuchKey")) throw error;
   }
@@ -157,6 +161,7 @@ function formOf(files, border) {
       "content-disposition": `form-data; name="file"; filename*=UTF-8''${encodeURIComponent(read.entry.path)}`,
       "content-length": String(read.bytes.length),
       ...headersOf(read),
+      ...(read.entry.replace ? ifMatch(read.entry.replace) : {}),
     };
     const head = Object.entries(headers).map(([name, value]) => `${name}: ${value}\r\n`).join("");
     return [`--${border}\r\n${head}\r\n`, read.bytes, "\r\n"];
@@ -168,40 +173,46 @@ function formOf(files, border) {
  * @param {Target} target @param {Map<Entry, string>} begun Gets the address of each upload in parts. @param {AbortSignal} stop @returns {import("./batch.js").Carrier} */
 function carrier({ bucket, prefix }, begun, stop) {
   const base = `/v1/buckets/${encodeURIComponent(bucket)}`;
+
+  /** The paths of the files that a request has not stored because of their conditions.
+   * @param {import("./batch.js").Read[]} files @param {Promise<{taken?: string[]}>} request */
+  async function leftOut(files, request) {
+    try {
+      return ((await request).taken ?? []).map((key) => key.slice(prefix.length));
+    } catch (error) {
+      if (error instanceof Refused && error.code === "PreconditionFailed") return files.map((one) => one.entry.path);
+      throw error;
+    }
+  }
+
   return {
     async read(entry) {
       const bytes = entry.file ? await bytesOf(entry.file) : new Uint8Array();
       return { entry, bytes, sha256: await hash(bytes), md5: base64(md5(bytes)) };
     },
 
-    async form(origin, files, operation, sent, end) {
-      /** @param {string} method @param {string} path @param {Blob} body @param {Record<string, string>} headers */
-      const write = (method, path, body, headers) =>
-        send(method, origin + base + path, body, { ...headers, "x-atoll-operation": operation }, sent, end);
-      const [first] = files;
-      try {
-        if (first?.entry.replace) {
-          const path = `/objects/${encodeURIComponent(prefix + first.entry.path)}`;
-          const body = new Blob([first.bytes]);
-          await conditionally(
-            first.entry,
-            (condition) => write("PUT", path, body, { ...headersOf(first), ...condition }),
-          );
-          return [];
-        }
-        const border = `atoll-${operation}`;
-        const headers = { "content-type": `multipart/form-data; boundary=${border}`, ...NAME_IS_FREE };
-        const told = await write(
-          "POST",
-          `/upload?prefix=${encodeURIComponent(prefix)}`,
-          formOf(files, border),
-          headers,
-        );
-        return (told.taken ?? []).map((/** @type {string} */ key) => key.slice(prefix.length));
-      } catch (error) {
-        if (error instanceof Refused && error.code === "PreconditionFailed") return files.map((one) => one.entry.path);
-        throw error;
-      }
+    form(origin, files, operation, sent, end) {
+      const border = `atoll-${operation}`;
+      const url = `${origin}${base}/upload?prefix=${encodeURIComponent(prefix)}`;
+      // A peer that ignores a field's If-Match applies the form's condition, and so replaces nothing.
+      const headers = {
+        "content-type": `multipart/form-data; boundary=${border}`,
+        [OPERATION]: operation,
+        ...NAME_IS_FREE,
+      };
+      return leftOut(files, send("POST", url, formOf(files, border), headers, sent, end));
+    },
+
+    put(origin, files, operation, sent, end) {
+      const file = /** @type {import("./batch.js").Read} */ (files[0]);
+      const url = `${origin}${base}/objects/${encodeURIComponent(prefix + file.entry.path)}`;
+      const headers = { ...headersOf(file), [OPERATION]: operation };
+      const body = new Blob([file.bytes]);
+      const written = conditionally(
+        file.entry,
+        (condition) => send("PUT", url, body, { ...headers, ...condition }, sent, end),
+      );
+      return leftOut(files, written);
     },
 
     parts: (entry) => inParts(base, prefix + entry.path, entry, begun, stop),
