@@ -6,11 +6,14 @@ import json
 from datetime import UTC, datetime
 from pathlib import Path
 
+import pytest
 from playwright.sync_api import Page, expect
 
 from tests.support.cluster.ring_changes import filled, node_of, paused, ring_state
+from tests.support.cluster.world import ClusterWorld
 from tests.support.console.browser import browsers, page_of, until
 from tests.support.console.steps import PASSWORD, enter
+from tests.support.waiting import wait_until
 
 LEFT = "peer-4 has left the ring already"
 
@@ -99,3 +102,41 @@ def test_a_removal_is_undone_while_its_data_moves_and_not_offered_afterwards(tmp
             page.reload()
             page.get_by_role("link", name="Break something").first.click()
             assert "brought back" not in until(page, "removed from the ring", ".aftermath")
+
+
+@pytest.mark.slow
+def test_the_undo_of_a_limit_is_withdrawn_once_another_is_set(cluster: ClusterWorld) -> None:
+    def limits() -> set[float | None]:
+        workers = cluster.json_of("/v1/cluster/workers")["workers"]
+        return {one["per_second"] for one in workers if one["worker"] == "scrub"}
+
+    def set_limit(typed: str) -> None:
+        page.get_by_role("button", name="More about Checking disks").click()
+        page.get_by_role("menuitem", name="Limit…").click()
+        page.get_by_role("spinbutton").fill(typed)
+        page.get_by_role("button", name="Apply").click()
+        until(page, "The limit is set", ".toasts")
+        page.locator(".toast").hover()
+
+    operator = json.dumps({"name": "undo-olga", "password": PASSWORD, "role": "operator"}).encode()
+    assert cluster.call("POST", "/v1/users", operator).status == 201
+    with browsers() as browser, page_of(browser, f"{cluster.api_url()}/admin") as page:
+        enter(page, "undo-olga")
+        page.keyboard.press("5")
+        undo = page.get_by_role("button", name="Undo")
+        set_limit("0.3")
+        assert undo.is_visible()
+        assert cluster.call("POST", "/v1/cluster/workers/scrub/throttle?per_second=7").status == 200
+        undo.wait_for(state="hidden")
+        assert "The limit is set" in page.inner_text(".toasts")
+        page.keyboard.press("Control+z")
+        until(page, "The limit has changed since. Nothing was undone.", ".toasts")
+        wait_until(lambda: limits() == {7}, "all peers report the other limit")
+
+        page.reload()
+        set_limit("0.3")
+        wait_until(lambda: limits() == {0.3}, "all peers report the new limit")
+        undo.click()
+        until(page, "Undone", ".toasts")
+        wait_until(lambda: limits() == {7}, "the former limit is back")
+    assert cluster.call("POST", "/v1/cluster/workers/scrub/throttle?per_second=0").status == 200

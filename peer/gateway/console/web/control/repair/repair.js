@@ -120,12 +120,37 @@ async function limit({ worker, ones }) {
       ),
       show(h("div", {}), () => copyable("The same in a shell", `atoll repair throttle ${worker} ${number()}`)),
     ],
-    () => order(worker, "throttle", undefined, number()),
+    async () => {
+      const [former, set] = [limitsOf(worker, states.value.repair), number()];
+      await order(worker, "throttle", undefined, set);
+      return { former, set };
+    },
     { does: "Apply", ready: () => number() >= 0 },
   );
-  const undo = () => order(worker, "throttle", undefined, before).then(() => `the limit of “${title(worker)}”`);
-  const alike = ones.every((one) => (one.per_second ?? 0) === before); // one order cannot restore different limits
-  if (done) toast("The limit is set", { undo: alike ? undo : undefined });
+  if (done) toast("The limit is set", { undo: undoLimit(worker, done.former, done.set) });
+}
+
+/** The limits that the peers have for one kind of work; 0 is none.
+ * @param {string} worker @param {Told} [repair] @returns {number[]} */
+const limitsOf = (worker, repair) =>
+  (repair?.workers ?? []).flatMap((/** @type {Told} */ one) => (one.worker === worker ? [one.per_second ?? 0] : []));
+
+/** The undo of a limit. It works until somebody sets another one.
+ * @param {string} worker @param {number[]} former @param {number} set */
+function undoLimit(worker, former, set) {
+  if (new Set(former).size !== 1) return; // one order cannot restore different limits
+  const [before] = former;
+  // The peers' reports may still have the former limit.
+  const works = (/** @type {Told | undefined} */ repair) =>
+    limitsOf(worker, repair).every((limit) => limit === set || limit === before);
+  const undo = async () => {
+    // Events lag, and Ctrl+Z also works when the button has gone.
+    if (!works(await ask("/v1/cluster/workers"))) throw new Error("The limit has changed since. Nothing was undone.");
+    await order(worker, "throttle", undefined, before);
+    return `the limit of “${title(worker)}”`;
+  };
+  undo.over = () => !works(states.value.repair);
+  return undo;
 }
 
 // --- the page
