@@ -54,7 +54,8 @@ function erase(store, id) {
 export const keep = (what) =>
   use("readwrite", (store) => {
     erase(store, what.id);
-    return store.put({ ...what, at: Date.now() });
+    // Browsers store one text much faster than thousands of objects.
+    return store.put({ ...what, steps: what.steps && JSON.stringify(what.steps), at: Date.now() });
   });
 
 /** @param {string} id */
@@ -91,6 +92,8 @@ export async function kept(user) {
   for (const one of all) if (one.at < oldest) forget(one.id);
   const notes = Map.groupBy(all.filter((one) => one.stored), (note) => note.id[0]);
   const own = all.filter((one) => one.user === user && one.at >= oldest);
-  for (const one of own) one.steps &&= withNotes(one.steps, notes.get(one.id)?.flatMap((note) => note.stored) ?? []);
+  for (const one of own) {
+    one.steps &&= withNotes(JSON.parse(one.steps), notes.get(one.id)?.flatMap((note) => note.stored) ?? []);
+  }
   return new Map(own.map((one) => [one.id, upgraded(one)]));
 }

@@ -225,7 +225,7 @@ export function add(bucket, prefix, plan, { note = "", loose } = {}) {
   });
 }
 
-/** Writes a row's record. Then gives the row to the worker, 2,000 files at a time, so that the page does not freeze.
+/** Gives a row to the worker, 2,000 files at a time, so that the page does not freeze. It begins once its record is written.
  * @param {Row} row @param {Planned[]} files */
 async function begin(row, files) {
   const { id, name, folder, loose, bucket, prefix, total } = row;
@@ -234,7 +234,19 @@ async function begin(row, files) {
   ));
   const handles = handlesOf(row.plan.filter((one) => one.file || waits(one)));
   const file = folder ? undefined : { bytes: row.bytes, modified: files[0]?.modified ?? 0 };
-  await keep({ id: idOf(row), user: owner, name, folder, loose, bucket, prefix, files: total, file, steps, handles });
+  const written = keep({
+    id: idOf(row),
+    user: owner,
+    name,
+    folder,
+    loose,
+    bucket,
+    prefix,
+    files: total,
+    file,
+    steps,
+    handles,
+  });
   const hand = uploadWorker();
   hand.postMessage(credentials());
   for (let at = 0; at < files.length && isBusy(row); at += AT_ONCE) {
@@ -247,6 +259,7 @@ async function begin(row, files) {
     hand.postMessage({ row: id, files: some });
     if (files.length > AT_ONCE) await new Promise((go) => setTimeout(go));
   }
+  await written;
   if (isBusy(row)) hand.postMessage({ row: id, begin: { bucket, prefix, foreign: isForeign(bucket) } });
 }
 

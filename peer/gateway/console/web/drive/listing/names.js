@@ -142,7 +142,7 @@ export const folderOf = (key, prefix) => ({
 });
 
 /** The folder that contains a key: "", or a path with a slash at its end. @param {string} key */
-export const folderAround = (key) => key.slice(0, -1).replace(/[^/]*$/, "");
+export const folderAround = (key) => key.slice(0, key.slice(0, -1).lastIndexOf("/") + 1);
 
 /** Checks the name that a user typed for a file or a folder, and returns it without spaces around it. Throws for "." and
  * "..", too: many programs take them for steps in a path, and could not open such a file.
