@@ -302,6 +302,23 @@ def test_small_replacements_share_a_form(
 
 
 @pytest.mark.slow
+def test_an_upload_gives_no_file_the_name_of_a_folder(cluster: ClusterWorld, page: Page, trip: Path) -> None:
+    """Goal: nor the reverse, and nothing is sent then. A name that both kinds have already is an ordinary clash."""
+    ann = Owner(cluster, page, "resume-kinds")
+    ann.store("trip")
+    drop(page, trip)
+    until(page, "A file there is called “trip” already", ".toasts")
+    ann.store("trip/b.txt/inner")
+    drop(page, trip)
+    until(page, "A folder there is called “trip/b.txt” already", ".toasts")
+    assert list(stored(ann)) == ["trip", "trip/b.txt/inner"]
+    ann.store("trip/b.txt")
+    drop(page, trip)
+    answer(page, "Replace")
+    expect(page.locator(".tray h2").first).to_have_text("4 files stored")
+
+
+@pytest.mark.slow
 def test_a_stopped_upload_is_counted_belongs_to_its_user_and_misses_its_folder(
     cluster: ClusterWorld, browser: Browser, page: Page, trip: Path
 ) -> None:

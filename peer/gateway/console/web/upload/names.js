@@ -1,5 +1,7 @@
 /** Finds out which names exist already, with as few pages of the listing as possible. */
 
+import { folderAround } from "../drive/listing/names.js";
+
 /** @typedef {{key: string, size: number, etag?: string, modified: string, changed?: string, stored?: string}} Found */
 /** `next`: the key behind which the next page begins; null on the last page.
  * @typedef {{objects: Found[], next: string | null}} Page */
@@ -55,7 +57,61 @@ export async function existing(wanted, page) {
 
 /** The ways to write a name that look the same: as given, with composed accents, and with separate ones, as macOS has them.
  * @param {string} name */
-export const spellings = (name) => [...new Set([name, name.normalize("NFC"), name.normalize("NFD")])];
+export const spellings = (name) =>
+  /^[ -~]*$/.test(name) ? [name] : [...new Set([name, name.normalize("NFC"), name.normalize("NFD")])];
+
+/** The folders around a path, from the outermost, which is "". @param {string} path */
+export function foldersOf(path) {
+  const folders = [];
+  for (let folder = path; folder;) folders.unshift(folder = folderAround(folder));
+  return folders;
+}
+
+/** Adds the folders around a path to a set that has those around its other members. Stops before "".
+ * @param {Set<string>} paths @param {string} path */
+function addFolders(paths, path) {
+  for (let at = folderAround(path); at && !paths.has(at); at = folderAround(at)) paths.add(at);
+}
+
+/** The paths of a folder that would look like this file, or of a file that would look like this folder.
+ * @param {string} path */
+function asOtherKind(path) {
+  const around = folderAround(path);
+  const name = path.slice(around.length);
+  return spellings(name.endsWith("/") ? name.slice(0, -1) : `${name}/`).map((one) => around + one);
+}
+
+/** Looks up paths below a prefix. `there`: the objects that have them. `blocked`: those among the paths and their folders
+ * that do not exist, while a folder has the file's name, or a file the folder's. Both names mostly lie on one page.
+ * @param {string} prefix @param {string[]} paths @param {(after: string, limit: number) => Promise<Page>} page Of all keys below the prefix. */
+export async function lookUp(prefix, paths, page) {
+  /** @type {Map<string, Found>} */
+  const there = new Map();
+  /** @type {Set<string>} */
+  const folders = new Set();
+  /** The folders in which a page has ended. It may have had only deleted files of theirs. @type {Set<string>} */
+  const entered = new Set();
+  const exists = (/** @type {string} */ path) => there.has(path) || folders.has(prefix + path);
+  const look = async (/** @type {string[]} */ some) => {
+    const keys = [...some, ...some.flatMap(asOtherKind)].map((path) => prefix + path);
+    const found = await existing(keys, async (after, limit) => {
+      const listed = await page(after, limit);
+      for (const { key } of listed.objects) addFolders(folders, key);
+      if (listed.next) addFolders(entered, `${listed.next}/`);
+      return listed;
+    });
+    for (const [key, one] of found) there.set(key.slice(prefix.length), one);
+  };
+  // The outermost names come first: most uploads bring a new folder, whose files then need no lookup.
+  const byTop = Map.groupBy(paths, (path) => path.slice(0, path.indexOf("/") + 1) || path);
+  await look([...byTop.keys()]);
+  const own = new Set(byTop.keys());
+  for (const [top, below] of byTop) {
+    if (exists(top) || entered.has(prefix + top)) { for (const path of below) addFolders(own.add(path), path); }
+  }
+  await look([...own].filter((path) => !byTop.has(path)));
+  return { there, blocked: new Set([...own].filter((path) => !exists(path) && asOtherKind(path).some(exists))) };
+}
 
 /** Finds these paths as a person would: each name in a path may be stored in another of its `spellings`.
  * @param {string[]} paths

@@ -2,7 +2,7 @@
 
 import { same } from "../core/same.test.js";
 import { md5 } from "../vendor/md5.js";
-import { existing, inOrder, isUnchanged, justBefore, respelled } from "./names.js";
+import { existing, inOrder, isUnchanged, justBefore, lookUp, respelled } from "./names.js";
 import { fitting, groups, roomIn } from "./room.js";
 
 /** A bucket that is listed as the API does it, and counts the pages. @param {string[]} keys */
@@ -28,6 +28,28 @@ Deno.test("names are compared as the cluster sorts them", () => {
   const keys = ["", "a", "a/b", "a-b", "ab", "\u{10000}", "\uffff", "\ue000", "\ud7ff", "é", "é/", "\u{1f980}x"];
   same([...keys].sort(inOrder), [...keys].sort(bucket([]).byBytes));
   for (const key of keys.slice(1)) same(inOrder(justBefore(key), key) < 0, true);
+});
+
+Deno.test("a name that only the other kind has is blocked, and few pages tell that", async () => {
+  const many = Array.from({ length: 1_500 }, (_, at) => `far-${at}`);
+  const stored = ["both", "both/a", "empty/", "e\u0301/a", "far/deep/a", "file", "top/file", "other/a", ...many];
+  const { page, told } = bucket(stored.map((path) => `in/${path}`));
+  const paths = ["both", "both/b", "empty", "é", "far", "file/a/b", "top/file/", "other/b", "new/a", ...many];
+  const { there, blocked } = await lookUp("in/", paths, page);
+  same([...blocked].sort(), ["empty", "far", "file/", "top/file/", "é"]);
+  same([there.has("both"), there.has("far-7"), told.pages <= 5], [true, true, true]);
+});
+
+Deno.test("a file is found behind a page that has only deleted files of its folder", async () => {
+  const { page } = bucket(["top/b"]);
+  for (const next of ["top/", "top/a"]) {
+    const { there } = await lookUp(
+      "",
+      ["top/b"],
+      async (after, limit) => after < next ? { objects: [], next } : page(after, limit),
+    );
+    same([...there.keys()], ["top/b"]);
+  }
 });
 
 Deno.test("existing names are found with few pages", async () => {

@@ -11,8 +11,7 @@
  * - Parts that have arrived need no room again.
  * - A folder that has disappeared is not made again without a question. */
 
-import { folderAround } from "../drive/listing/names.js";
-import { isUnchanged } from "./names.js";
+import { foldersOf, isUnchanged } from "./names.js";
 import { renamed, waits } from "./pick.js";
 
 /** @typedef {import("./pick.js").Picked} Picked */
@@ -34,7 +33,8 @@ import { renamed, waits } from "./pick.js";
 /**
  * @template {Begun} B
  * @typedef {object} Means Paths are below the place of the upload. A question resolves to undefined if the user cancels.
- * @property {(picked: Picked[]) => Promise<{spelled: Picked[], there: Map<string, Found>, room: import("./room.js").Room | null}>} look `spelled`: the files under the spellings that are stored. `there`: by path. `room`: null if it is unknown.
+ * @property {(picked: Picked[]) => Promise<{spelled: Picked[], there: Map<string, Found>, blocked: Set<string>, room: import("./room.js").Room | null}>} look `spelled`: the files under the spellings that are stored. `there`, `blocked`: see `lookUp`. `room`: null if it is unknown.
+ * @property {(path: string) => Error} kindError The refusal of a blocked path.
  * @property {(folder: string) => Promise<boolean>} isGone
  * @property {(paths: Set<string>) => Promise<B[]>} begun
  * @property {(folder: string) => Promise<"all" | "rest" | undefined>} askGone
@@ -86,13 +86,6 @@ function decided(picked, before, there) {
   return before && isStoredAs(one, there) ? { ...one, state: "stored" } : one;
 }
 
-/** The folders around a path, from the outermost: "" is the place of the upload. @param {string} path */
-function foldersOf(path) {
-  const folders = [];
-  for (let folder = path; folder;) folders.unshift(folder = folderAround(folder));
-  return folders;
-}
-
 /** The folders that still get files and have existed by the record, but in which no file was found. Outer ones come first.
  * @param {Planned[]} plan @param {Step[]} record @param {Map<string, Found>} there */
 function doubtful(plan, record, there) {
@@ -128,14 +121,15 @@ async function settleClashes(plan, there, isNew, means) {
   return way !== undefined;
 }
 
-/** Makes the plan of an upload; undefined if the user cancels. It changes nothing in the cluster. `stale`: uploads in
- * parts that the record has begun and the plan does not continue. The plan counts on their room, so delete them first.
+/** Makes the plan of an upload; undefined if the user cancels. It changes nothing in the cluster. Throws if a file and a
+ * folder would get the same name. `stale`: uploads in parts that the record has begun and the plan does not continue. The
+ * plan counts on their room, so delete them first.
  * @template {Begun} B @param {Picked[]} picked @param {Step[] | undefined} record That of the upload which this one continues.
  * @param {Means<B>} means @returns {Promise<{plan: Planned[], stale: B[]} | undefined>} */
 export async function prepare(picked, record, means) {
   const before = new Map(record?.map((step) => [step.source, step]));
-  const aimed = picked.map((one) => renamed(one, before.get(sourceOf(one))?.path ?? one.path));
-  const { spelled, there, room } = await means.look(aimed);
+  const aimed = record ? picked.map((one) => renamed(one, before.get(sourceOf(one))?.path ?? one.path)) : picked;
+  const { spelled, there, blocked, room } = await means.look(aimed);
   const plan = spelled.map((one) => decided(one, before.get(sourceOf(one)), there.get(one.path)));
 
   /** @type {string[]} */
@@ -147,6 +141,10 @@ export async function prepare(picked, record, means) {
     if (!way) return;
     if (way === "rest") continue;
     for (const one of plan) if (one.path.startsWith(folder) && one.state !== "skipped") one.state = "waits";
+  }
+  for (const { path } of blocked.size ? plan.filter(waits) : []) {
+    const refused = [...foldersOf(path), path].find((one) => blocked.has(one));
+    if (refused) throw means.kindError(refused);
   }
   if (!(await settleClashes(plan, there, !record, means))) return;
 
@@ -162,7 +160,8 @@ export async function prepare(picked, record, means) {
     const freed = stale.reduce((sum, begun) => sum + begun.arrived, 0);
     const fitting = await means.fit([...wanted.values()], { ...room, bytes: room.bytes + freed });
     if (!fitting) return;
-    for (const one of new Set(wanted.values()).difference(new Set(fitting))) one.state = "skipped";
+    const left = fitting.length < wanted.size ? new Set(wanted.values()).difference(new Set(fitting)) : [];
+    for (const one of left) one.state = "skipped";
   }
 
   // What is settled stays in the record, also if its file was not chosen this time.

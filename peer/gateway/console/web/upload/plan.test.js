@@ -172,8 +172,10 @@ class Sender {
       look: async (spelled) => ({
         spelled,
         there: new Map([...drive.objects].filter(([key]) => spelled.some((one) => one.path === key))),
+        blocked: new Set(),
         room: { bytes: drive.quota - drive.used, files: Infinity, of: "", most: drive.quota },
       }),
+      kindError: (path) => new Error(path),
       isGone: async (folder) => folder !== "" && ![...drive.objects.keys()].some((key) => key.startsWith(folder)),
       begun: async (paths) =>
         [...drive.uploads].filter(([, one]) => paths.has(one.path))

@@ -5,7 +5,7 @@ import { h } from "../core/dom.js";
 import { count, counted, listed, size, when } from "../core/format.js";
 import { go } from "../core/route.js";
 import { signal } from "../core/signal.js";
-import { beside, choose, clash } from "../drive/move-copy-delete/clash.js";
+import { beside, choose, clash, kindError } from "../drive/move-copy-delete/clash.js";
 import { beforeStoring } from "../drive/sharing/following.js";
 import { described } from "../drive/listing/described.js";
 import { folderAround } from "../drive/listing/names.js";
@@ -16,7 +16,7 @@ import { dialog } from "../ui/dialog.js";
 import { toStorage } from "../ui/to-storage.js";
 import { fail, toast } from "../ui/toast.js";
 import { abort, arrivedOf, begun } from "./begun.js";
-import { existing, respelled } from "./names.js";
+import { existing, lookUp, respelled } from "./names.js";
 import { again as read, chosen, handlesOf, preparation, renamed, waits } from "./pick.js";
 import { prepare, seemsSame, sourceOf, timeOf } from "./plan.js";
 import { add, changedIn, checking, drop, ended, idOf, isBusy, rows, underWay } from "./queue.js";
@@ -59,6 +59,7 @@ export async function upload(bucket, prefix, picked, { earlier, note } = {}) {
   const hasParts = kept.some(({ file }) => file && file.size > LARGE) || record?.some((step) => step.bytes > LARGE);
   const prepared = await prepare(kept, record, {
     look: (files) => lookAround(bucket, prefix, files),
+    kindError,
     isGone: (folder) => isGone(bucket, prefix + folder),
     begun: async (paths) => (hasParts ? begunAmong(bucket, prefix, paths).catch(() => []) : []),
     askGone: (folder) => askGone(prefix + folder),
@@ -133,9 +134,8 @@ async function lookAround(bucket, prefix, picked) {
   const stored = async () => {
     const other = await respelled(picked.map((one) => one.path), among);
     const spelled = picked.map((one) => (other.has(one.path) ? renamed(one, other.get(one.path) ?? "") : one));
-    const keys = spelled.map((one) => prefix + one.path);
-    const found = await existing(keys, (after, limit) => page({ prefix, after, limit }));
-    return { spelled, there: new Map([...found].map(([key, one]) => [key.slice(prefix.length), one])) };
+    const paths = spelled.map((one) => one.path);
+    return { spelled, ...await lookUp(prefix, paths, (after, limit) => page({ prefix, after, limit })) };
   };
   const unknown = async (/** @type {unknown} */ error) => {
     if (!(error instanceof Problem) || ![0, 403, 503].includes(error.status)) throw error;
@@ -144,7 +144,7 @@ async function lookAround(bucket, prefix, picked) {
     // The share of a single file allows no listing.
     const only = error.status === 403 && picked.length === 1 ? picked[0] : undefined;
     if (only) await described(bucket, prefix + only.path).then((found) => there.set(only.path, found), () => {});
-    return { spelled: picked, there };
+    return { spelled: picked, there, blocked: new Set() };
   };
   const looking = Promise.all([stored().catch(unknown), ask("/v1/usage", until).catch(() => null)]);
   const shown = new Promise((end) => setTimeout(end, QUIET_MS));

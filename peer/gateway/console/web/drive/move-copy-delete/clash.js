@@ -53,6 +53,12 @@ export async function clash(
   return choose(title, more, ways, first);
 }
 
+/** The refusal of a file that has the name of a folder, or the reverse. @param {string} path A folder's ends with a slash. */
+export function kindError(path) {
+  const [other, own] = path.endsWith("/") ? ["file", "folder"] : ["folder", "file"];
+  return new Error(`A ${other} there is called “${path.replace(/\/$/, "")}” already. Give the ${own} another name.`);
+}
+
 /** Another name for a file whose name is taken: `a.txt` becomes `a (2026-12-24 14.05.09).txt`.
  * @param {string} path @param {Date} [now] */
 export function beside(path, now = new Date()) {

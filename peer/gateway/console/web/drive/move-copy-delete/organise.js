@@ -23,7 +23,7 @@ import {
 } from "./carry.js";
 import { changed } from "../listing/changes.js";
 import { folderTree } from "./choose-folder.js";
-import { clash } from "./clash.js";
+import { clash, kindError } from "./clash.js";
 import { checkRoom, measure } from "./copy-room.js";
 import { described } from "../listing/described.js";
 import { driveNamed, drives } from "../drives/drives.js";
@@ -74,10 +74,7 @@ const renamed = (entry, prefix, name) => ({ ...entry, name, key: prefix + name +
 
 /** Throws if a file and a folder would have the same name. @param {string} bucket @param {string} key */
 async function checkKind(bucket, key) {
-  if (!(await takenByOtherKind(bucket, key))) return;
-  const name = key.slice(folderAround(key).length).replace(/\/$/, "");
-  const [other, own] = key.endsWith("/") ? ["file", "folder"] : ["folder", "file"];
-  throw new Error(`A ${other} there is called “${name}” already. Give the ${own} another name.`);
+  if (await takenByOtherKind(bucket, key)) throw kindError(key.slice(folderAround(key).length));
 }
 
 /** Makes an empty folder: an object whose name ends with a slash. Other folders exist as long as something is in them.
