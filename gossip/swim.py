@@ -50,7 +50,15 @@ from gossip.timers import Timer, Timers
 class Swim:
     """One member's state machine. `me.boot` must be higher than in any earlier run of this id."""
 
-    def __init__(self, me: Record, cluster_id: str, config: Config, rng: Rng, clock: float) -> None:
+    def __init__(
+        self,
+        me: Record,
+        cluster_id: str,
+        config: Config,
+        rng: Rng,
+        clock: float,
+        queue_s: Callable[[str], float],
+    ) -> None:
         """Begin with no other member known, and arm the timers for probes and exchanges. `clock`: the caller's present
         time."""
         self.config = config
@@ -62,7 +70,7 @@ class Swim:
         self.awareness = Awareness(config.awareness_max)
         self.stats = Stats()
         self.leaving = False
-        self.queue_s: Callable[[str], float] = lambda member: 0.0
+        self.queue_s = queue_s
         """What queues may add to a round trip to a member. It has so much longer to answer a probe, and to refute."""
         # Another process has this member's id and a later boot: one of the two runs on a copied data directory.
         self.superseded = False

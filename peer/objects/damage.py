@@ -80,16 +80,16 @@ def damaged_space(partition_power: int) -> Space:
 class Damage:
     """Its methods raise Unsure, or another Unavailable, if they cannot decide yet."""
 
-    def __init__(self, writes: Writes) -> None:
+    def __init__(self, writes: Writes, all_answer: Callable[[], Awaitable[bool]]) -> None:
         self._writes = writes
         self._replica = writes.replica
         self._registers = writes.replica.registers
         self._chunks = writes.chunks
         self._buckets = OrderedDict[bytes, str]()  # by id; "" for one that is deleted
-        self.all_answer: Callable[[], Awaitable[bool]] = self._all_live
+        self.all_answer = all_answer
         """Whether every member answers, and knows what its disk holds (DAMAGE-2)."""
         self._reachable_until: tuple[int, float] = -1, 0.0
-        self.on_listed: Callable[[Entry], None] = lambda entry: None
+        self.on_listed: list[Callable[[Entry], None]] = []
         self.undecided = 0
         """How often `page` could not decide whether an entry's bytes are there again."""
 
@@ -101,9 +101,6 @@ class Damage:
                 return False
             self._reachable_until = tag, now_s + REACHABLE_CACHE_S
         return True
-
-    async def _all_live(self) -> bool:
-        return all(self._replica.may_be_alive(member.id) for member in self._replica.epoch.everybody)
 
     # --- finding a loss
 
@@ -119,7 +116,8 @@ class Damage:
         await self._registers.change(self._row(known.name, key, head.place), lambda _: Assign(entry.encode()))
         name = f"{known.name}/{key.decode(errors='replace')}"
         log.error("version %s of %r is damaged: its bytes are lost", head.version, name)
-        self.on_listed(entry)
+        for listener in self.on_listed:
+            listener(entry)
         return True
 
     async def examine_row(self, back: bytes, holder: bytes = b"", chunk: bytes = b"") -> None:

@@ -208,10 +208,10 @@ class DamageSearch(Worker):
         self._to_read: deque[Entry] = deque(maxlen=MAX_SUSPECTS)  # scrub reads the others
         reading = make(lambda: self._to_read[0] if self._to_read else None, self._reading_jobs)
         self._passes = (self._search, self._walk, reading, make(self._review_mark, self._review_jobs))
-        damage.on_listed = self._to_read.append
+        damage.on_listed.append(self._to_read.append)
         self.detail = {"walks": 0}
-        healing.scrub.on_unrepaired = self.suspect
-        healing.fragment_dataset.on_missed = self.suspect
+        healing.scrub.on_unrepaired.append(self.suspect)
+        healing.fragment_dataset.on_missed.append(self.suspect)
 
     def suspect(self, back: bytes, holder: bytes = b"", chunk: bytes = b"") -> None:
         """Queue a call of `Damage.examine_row`. If the queue is full, start a walk instead."""

@@ -109,20 +109,30 @@ class DeleteMarker(NotFound):
             self.status = 405
 
 
+@dataclass(frozen=True, slots=True)
+class ClusterChecks:
+    """Questions that only a poll of all members can answer."""
+
+    all_answer: Callable[[], Awaitable[bool]]
+    """Whether every member answers, and knows what its disk holds (DAMAGE-2)."""
+    find_obstacle: Callable[[str], Awaitable[str]]
+    """Says why new buckets cannot be encrypted under this master key (in hex) unasked, or returns ""."""
+
+
 class Objects:
     """All object operations of one peer."""
 
     def __init__(
         self, replica: Replica, chunks: Chunks, pool: BufferPool, inline_max: int = INLINE_MAX,
         garbage: GarbageSink | None = None, masters: Masters | None = None, work: Work = here,
-        budget: Budget = PLENTY,
+        budget: Budget = PLENTY, *, checks: ClusterChecks, quotas: Quotas | None,
     ) -> None:  # fmt: skip
-        self.keys = BucketKeys(replica, chunks, pool, garbage, masters or Masters())
+        self.keys = BucketKeys(replica, chunks, pool, garbage, masters or Masters(), checks.find_obstacle)
         self.buckets = Buckets(replica, self.keys)
         self.settings = Settings(replica, self.buckets)
         self.rights = Rights(replica, self.buckets, self.settings)
         self.uploads = Uploads(replica.env, replica, chunks, pool, inline_max, work, budget)
-        chunks.report_progress(self.uploads.queues.note_moving)
+        chunks.on_put_progress.append(self.uploads.queues.note_moving)
         self.chunks = chunks
         self.pool = pool
         self._env = replica.env
@@ -130,11 +140,11 @@ class Objects:
         self._manifests = ManifestCache(chunks.load)
         self._read_ahead = ReadAhead(replica.env, pool)
         rekeying = Rekeying(self.uploads, self.keys, garbage)
-        self._writes = Writes(replica, chunks, self.buckets, rekeying, garbage)
+        self._writes = Writes(replica, chunks, self.buckets, rekeying, garbage, quotas)
         self.copies = Copies(self._writes, self._report_loss)
         self.renames = Renames(self._writes, self.copies)
         self.rewinding = Rewinding(self._writes, self.copies)
-        self.damage = Damage(self._writes)
+        self.damage = Damage(self._writes, checks.all_answer)
         self.restoring = Restoring(self._writes, self.uploads, self.copies, self.damage)
         self.rewriting = Backfill(self._writes)
         self.in_bucket = self._writes.in_bucket
@@ -144,10 +154,6 @@ class Objects:
     @property
     def chunk_bytes(self) -> int:
         return self._replica.epoch.chunk_bytes
-
-    def obey(self, quotas: Quotas) -> None:
-        """Enforce these quotas. They depend on `self.buckets`, so the constructor cannot take them."""
-        self._writes.quotas = quotas
 
     # --- writing
 
@@ -299,7 +305,7 @@ class Objects:
                 return Deleted(done.found is not None, version, False)
             history = self.history(known, key)
             if not (conditions and conditions.judged):  # upkeep uncovers nothing
-                history.before_removing_current = partial(self._mark_uncovered, known, key)
+                history.before_removing_current.append(partial(self._mark_uncovered, known, key))
             removed = await self._writes.events.removing(
                 known, key, version, partial(history.remove, version, conditions, bypass=bypass)
             )

@@ -41,7 +41,8 @@ TIDY_EVERY_S = 0.1
 
 class Writes:
     def __init__(
-        self, replica: Replica, chunks: Chunks, buckets: Buckets, rekeying: Rekeying, garbage: GarbageSink | None
+        self, replica: Replica, chunks: Chunks, buckets: Buckets, rekeying: Rekeying, garbage: GarbageSink | None,
+        quotas: Quotas | None,
     ) -> None:  # fmt: skip
         self.replica = replica
         self.rekeying = rekeying
@@ -49,7 +50,7 @@ class Writes:
         self.buckets = buckets
         self.garbage = garbage
         self.events = Events(replica)
-        self.quotas: Quotas | None = None
+        self.quotas = quotas
         self.tidying = 0
 
     @property

@@ -82,29 +82,31 @@ _NOTHING = Kept()
 
 
 class Hints:
-    """The hints one peer keeps for others.
+    """The hints one peer keeps for others."""
 
-    These callbacks are assigned later, by objects that need the hints themselves:
-
-    on_chunk_delivered(target, reference)   by `Chunks`: called when a target has a chunk that was kept here for it
-    on_kept()                               by `Handoff`: called for a target's first hint, and after writing queued ones
-    on_written(key)                         by `Handoff`: called when a new or repeated hint is durable
-    at_end(key, callback)                   by `Healing`: `Attempts.at_end` for the attempt in the key of a chunk's hint
-    """
-
-    def __init__(self, env: Env, rows: RowStore, capacity_bytes: int) -> None:
-        """`capacity_bytes` is this peer's capacity. It limits the chunks kept for one target (BYTES_PART)."""
+    def __init__(
+        self,
+        env: Env,
+        rows: RowStore,
+        capacity_bytes: int,
+        at_end: Callable[[bytes, Callable[[], None]], None],
+    ) -> None:
+        """`capacity_bytes` is this peer's capacity. It limits the chunks kept for one target (BYTES_PART).
+        `at_end(key, callback)` is `Attempts.at_end` for the attempt in the key of a chunk's hint."""
         self._env = env
+        self._at_end = at_end
         self._rows = rows
         self._bytes_most = capacity_bytes // BYTES_PART
-        self.on_chunk_delivered: Callable[[str, bytes], None] = lambda target, reference: None
+        self.on_chunk_delivered: list[Callable[[str, bytes], None]] = []
+        """Called with (target, reference) when a target has a chunk that was kept here for it."""
         self.kept: dict[str, Kept] = {}
         self.counts = {"kept": 0, "dropped": 0, "delivered": 0, "redirected": 0}
         """`delivered` counts all hints that were deleted, including those that were only `redirected`."""
         self.dropped_at_s: float | None = None  # when the last one was dropped
-        self.on_kept: Callable[[], None] = lambda: None
-        self.on_written: Callable[[bytes], None] = lambda key: None
-        self.at_end: Callable[[bytes, Callable[[], None]], None] = lambda key, callback: None
+        self.on_kept: list[Callable[[], None]] = []
+        """Called for a target's first hint, and after queued hints were written."""
+        self.on_written: list[Callable[[bytes], None]] = []
+        """Called with the key of a new or repeated hint when it is durable."""
         self._new: dict[bytes, bytes] = {}  # not written yet
         self._writing: dict[bytes, bytes] = {}
         self._counted: bytes | None = b""  # hints below this key are counted; None: all are
@@ -165,7 +167,7 @@ class Hints:
             self.counts["dropped"] += 1
             self._note_drop()
             if key[TARGET_BYTES] != REGISTER:
-                self.at_end(key, self._note_drop)
+                self._at_end(key, self._note_drop)
 
     def _note_drop(self) -> None:
         self.dropped_at_s = self._env.now()
@@ -188,7 +190,8 @@ class Hints:
             value = self._new.pop(key)
             target, there = key[:TARGET_BYTES], self._size_of(key) is not None
             if there and key[TARGET_BYTES] != REGISTER:
-                self.on_written(key)
+                for listener in self.on_written:
+                    listener(key)
                 continue  # the old hint may say that bytes are kept here
             if not there:
                 wanted[target] = wanted.get(target, 0) + 1
@@ -214,7 +217,8 @@ class Hints:
         self._writing.clear()
         if self._new:
             self._env.call_later(again_s, self._write)
-        self.on_kept()
+        for listener in self.on_kept:
+            listener()
 
     # --- counting
 
@@ -294,7 +298,8 @@ class Hints:
             else:
                 self._count(key, (new is not None) - (old is not None), (new or 0) - (old or 0))
                 if value is not None:
-                    self.on_written(key)
+                    for listener in self.on_written:
+                        listener(key)
 
         return ended
 
@@ -330,7 +335,8 @@ class Hints:
         if kept.keys <= 0:
             del self.kept[target]
         elif kept.keys == keys:
-            self.on_kept()
+            for listener in self.on_kept:
+                listener()
 
     # --- delivering
 
@@ -388,7 +394,8 @@ class Hints:
                 for key, value in gone:
                     item = key[TARGET_BYTES:]
                     if size_in(item, value) and not self._named_by_another(item):
-                        self.on_chunk_delivered(key[:TARGET_BYTES].hex(), item[1:])
+                        for listener in self.on_chunk_delivered:
+                            listener(key[:TARGET_BYTES].hex(), item[1:])
             done(error)
 
         writes: list[Write] = [("hints", key, None) for key, _ in gone]

@@ -17,13 +17,14 @@ MSG-4  In a new generation (after an operator's override) a peer answers for no 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Any
+from typing import Any, Protocol
 
 from atoll.errors import AtollError, Unavailable
+from peer.base.jobs.bandwidth import Bandwidth
 from peer.base.jobs.throttle import Activity, Throttle
 from peer.base.lanes import Cold, Lane
 from peer.replication import messages, meta
@@ -86,14 +87,36 @@ FETCHES_MOST = 4
 class Listeners:
     """Functions that a replica calls to report events. They run on the event loop, and must neither raise nor block."""
 
-    epoch: Callable[[Epoch], None] = lambda _: None
+    epoch: Callable[[Epoch], None]
     """A new epoch is durable and in force. Not called for the epoch that the disk holds at the start."""
-    amnesia: Callable[[Amnesia], None] = lambda _: None
+    amnesia: Callable[[Amnesia], None]
     """This peer has turned out to run on an old copy of its disk. It no longer votes, and must stop."""
-    missed: Callable[[str, bytes, bytes], None] | None = None
+    missed: Callable[[str, bytes, bytes], None]
     """Called with (member id, row key, ballot) if an owner did not accept a change that a majority accepted."""
-    level: Callable[[], None] = lambda: None
+    level: Callable[[], None]
     """`Epochs.level` has risen: the peer must cut its connections with peers that read only lower levels (EPOCH-7)."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LocalMachine:
+    """What a replica needs to know about its own disk, and about the other peers on its machine."""
+
+    is_disk_waking: Callable[[bool], Awaitable[bool]]
+    """See `SpinUps.own_disk`."""
+    disk_waits: Callable[[], bool]
+    """See `Throttle.disk_waits`."""
+    siblings: Callable[[], Collection[str]]
+    """The members on this machine."""
+    booked_s: memoryview[float] | None
+    """See `Bandwidth`."""
+
+
+class RootSeal(Protocol):
+    """Encrypts and decrypts the root secret in an epoch with the cluster key."""
+
+    def seal_root(self, epoch: Epoch, /) -> Epoch: ...
+
+    def open_root(self, epoch: Epoch, /) -> Epoch: ...
 
 
 def _refuse(postponed: list[tuple[Message, Reply[Any], messages.Refusal]]) -> None:
@@ -111,7 +134,14 @@ class Replica:
     """
 
     def __init__(
-        self, env: Env, net: Network, rows: RowStore, me: str, listeners: Listeners = Listeners()
+        self,
+        env: Env,
+        net: Network,
+        rows: RowStore,
+        me: str,
+        listeners: Listeners,
+        machine: LocalMachine,
+        root_seal: RootSeal,
     ) -> None:
         """Build the parts, set their message handlers, and use the epoch stored in `rows`, if any. Nothing is sent."""
         self.env = env
@@ -119,10 +149,11 @@ class Replica:
         self._net = net
         self.rows = rows
         self.notes = meta.Notes(env, rows)
-        self.preference = Preference(env, me, net.may_be_alive)
+        self.preference = Preference(env, me, net.may_be_alive, net.round_trip_s)
         self.prefer = self.preference.order
         self.is_prompt, self.is_far = self.preference.is_prompt, self.preference.is_far
-        self.spin_ups = SpinUps(env, self)
+        self.spin_ups = SpinUps(env, self, machine.is_disk_waking)
+        self._siblings = machine.siblings
         self._owned = b""
         self._owners: list[Owners] = []
         self._circle: Circle | None = None
@@ -145,16 +176,15 @@ class Replica:
         )
         self.proposals = Proposals(env, me, boot, self.epochs, self.send, self._holds_rows)
         self.raising = Raising(self, net)
-        self.seal_root: Callable[[Epoch], Epoch] = lambda epoch: epoch
-        """Seals the root secret of each epoch that `change_ring` proposes. Whoever has the cluster key sets it."""
-        self.open_root: Callable[[Epoch], Epoch] = lambda epoch: epoch
+        self.seal_root, self.open_root = root_seal.seal_root, root_seal.open_root
         self.progress = Progress(rows)
         self.tickets = TicketQueues(env, self.is_far)
-        self.registers = Registers(env, me, boot, self, self.send, listeners.missed)
+        self.registers = Registers(env, me, boot, self, self.send, listeners.missed, self._is_healthy_sibling)
         self.scans = Scans(env, self, self.registers, self.send)
-        activity = Activity(env, lambda: self.asked + self._listed, lambda: self.throttle.disk_waits())
-        self.throttle: Throttle = Throttle(env, busy=activity)
-        self.copies = Copies(env, self, self.send, self.throttle, rows)
+        activity = Activity(env, lambda: self.asked + self._listed, machine.disk_waits)
+        bandwidth = Bandwidth(env, self._is_remote, machine.booked_s)
+        self.throttle = Throttle(env, bandwidth, busy=activity, disk_waits=machine.disk_waits)
+        self.copies = Copies(env, self, self.send, self.throttle, rows, self.is_far)
         self.register_dataset = RegisterDataset(env, rows, self.acceptor, self.settle, self.plain)
         self.copies.add(REGISTERS, self.register_dataset)
         merged = meta.load(rows, _MERGED)
@@ -379,6 +409,17 @@ class Replica:
     def may_be_alive(self, member: str) -> bool:
         """False if gossip believes the member dead. True also for this peer itself, and for an unknown member."""
         return member == self.me or self._net.may_be_alive(member)
+
+    def _is_healthy_sibling(self, member: str) -> bool:
+        return (
+            member in self._siblings()
+            and member not in (self.me, *self.degraded)
+            and self.may_be_alive(member)
+        )
+
+    def _is_remote(self, member: str) -> bool:
+        """Under `atoll serve` a zone is a machine."""
+        return self.zones.get(member) != self.zones.get(self.me)
 
     def is_linked(self, member: str) -> bool:
         """Whether a call to this member needs no new connection. True for this peer itself."""

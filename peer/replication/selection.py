@@ -45,8 +45,10 @@ SIMILAR = 1.5
 class Preference:
     """The order in which one peer asks owners."""
 
-    def __init__(self, env: Env, me: str, may_be_alive: Callable[[str], bool]) -> None:
-        """`may_be_alive(member)` returns False if gossip believes the member dead."""
+    def __init__(
+        self, env: Env, me: str, may_be_alive: Callable[[str], bool], round_trip_s: Callable[[str], float]
+    ) -> None:
+        """`may_be_alive` and `round_trip_s` are those of `Network`."""
         self._me = me
         self._may_be_alive = may_be_alive
         self._lateness = Lateness(env)
@@ -54,8 +56,7 @@ class Preference:
         """Members, this peer possibly among them, that report a slow or read-only disk or a blocked event loop. They
         are asked after the other members, and before those that are late or believed dead."""
         self._near: frozenset[str] = frozenset()
-        self.round_trip_s: Callable[[str], float] = lambda member: 0.0
-        """The last known round trip to a member on an idle line; 0 if there is none. It is called for every request."""
+        self.round_trip_s = round_trip_s
 
     def is_far(self, member: str) -> bool:
         return self.round_trip_s(member) > FAR_S

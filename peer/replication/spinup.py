@@ -47,7 +47,7 @@ class _Inquiry(NamedTuple):
 class SpinUps:
     """Which members' disks may be asleep, and the waits for them; one per peer."""
 
-    def __init__(self, env: Env, ring: Cluster) -> None:
+    def __init__(self, env: Env, ring: Cluster, own_disk: Callable[[bool], Awaitable[bool]]) -> None:
         self._env = env
         self._ring = ring
         self.idle: set[str] = set()
@@ -58,7 +58,7 @@ class SpinUps:
         self._waking_s: dict[str, float] = {}
         self._woken_s: dict[str, float] = {}
         self._silent_s: dict[str, float] = {}
-        self.own_disk: Callable[[bool], Awaitable[bool]] = _never_waking
+        self.own_disk = own_disk
         """Wakes this peer's disk if the argument is True, and returns within ANSWER_S / 2 whether it is waking."""
 
     def note(self, member: str, *, idle: bool, waking: bool) -> None:
@@ -163,7 +163,3 @@ class SpinUps:
 
 def _for_client() -> bool:
     return bool(CURRENT.get())
-
-
-async def _never_waking(spin: bool) -> bool:
-    return False

@@ -62,7 +62,7 @@ class Timekeeper:
         last_boot_id, setbacks = stored[3:5] or (boot_id, ())
         trusted = Trusted(*stored[:3]) if stored else None
         self._clocks.begin(trusted, Kept(*setbacks[:4]), rebooted=last_boot_id != boot_id)
-        self._clocks.read_anew = self._read_anew
+        self._clocks.on_held_back.append(self._read_anew)
         self._reading = asyncio.Lock()
         self._rounds = 0  # of `_read_anew`
         self._own = self._clocks.offset(self._env.own_us())  # at the last comparison

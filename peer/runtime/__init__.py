@@ -6,6 +6,7 @@ drain           the first part of a stop: ends the service to clients
 core            builds and starts registers, chunks and healing, on a clock, network and disk that are passed in
 object_layer    builds objects, accounts and backups on that; the simulators run these two modules, too
 assembly        builds the real clock, network and disk for them, and the status and the ports
+parts           the records in which it returns them, one for each layer
 network         how these parts find and call other peers
 changes         informs the parts when the ring, a member or the peer's own condition changes
 settings        every option, its default and its limits

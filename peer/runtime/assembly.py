@@ -1,6 +1,8 @@
 """Builds all parts of a real peer: the devices for its `Core`, and the status and the ports around that.
 
-`peer.runtime.peer` starts them.
+Start reading at `_build_layers`. Each function that it calls builds one layer from those before it, and returns a record
+of `parts`. A part gets all that it needs as arguments. If an earlier part has to inform a later one, it has a list of
+listeners (`on_...`), to which the later one is added.
 """
 
 from __future__ import annotations
@@ -8,14 +10,14 @@ from __future__ import annotations
 import asyncio
 import secrets
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 
 from atoll import __version__
 from atoll.errors import AtollError
 from peer.base import logs, system
 from peer.base.buffers import BufferPool
-from peer.base.machine import API, S3, Fitness, Shared
+from peer.base.machine import API, S3, Board, Fitness, Shared
 from peer.base.memory import Budget, memory_bytes
 from peer.base.stop_notice import StopNotice
 from peer.gateway.api.context import OPERATIONS, ApiContext
@@ -37,7 +39,7 @@ from peer.health.status.cluster import ClusterView
 from peer.health.status.endpoints import Endpoints
 from peer.health.status.local.about import about, counters
 from peer.health.status.local.damage_log import DamageLog
-from peer.health.status.local.sources import Running, Sources
+from peer.health.status.local.sources import PeerState, Sources
 from peer.health.status.local.vitals import SLOW, Vitals
 from peer.health.status.placement.lookup import Lookup
 from peer.health.status.placement.ringadmin import RingAdmin
@@ -56,15 +58,16 @@ from peer.network.rpc.bulkclient import BulkClient
 from peer.network.rpc.bulkserver import BulkServer
 from peer.network.rpc.exchange import Exchange
 from peer.network.rpc.listener import Listener, Service
-from peer.network.rpc.peers import Peers
 from peer.network.rpc.siblings import Siblings
 from peer.network.rpc.stats import Stats
-from peer.objects.buckets import MAX_LISTED
+from peer.objects.encryption.masters import Masters
+from peer.objects.store import ClusterChecks
 from peer.replication import meta
 from peer.replication.agreement.epochs import stored_in
 from peer.replication.healing.service import HealingOptions
 from peer.replication.healing.storage import Storage
 from peer.replication.messages import Trace
+from peer.replication.replica import LocalMachine, Replica
 from peer.runtime import older_database, rejoin, tls_options
 from peer.runtime.bulkservice import BulkService
 from peer.runtime.census import Census
@@ -72,16 +75,18 @@ from peer.runtime.changes import Changes
 from peer.runtime.cluster_file import address_book
 from peer.runtime.compaction import Compaction
 from peer.runtime.core import Core, Devices
-from peer.runtime.dispatch import answer
 from peer.runtime.faults import dev_socket
 from peer.runtime.identity_files import cluster_keys, follow_root_key
 from peer.runtime.machine.mounts import has_rows_on_ssd, is_alone, shared_pool, shares_disk
 from peer.runtime.mail import carrier_of, hook_of, receivers_of
-from peer.runtime.masterkeys import masters_of
+from peer.runtime.masterkeys import find_obstacle, masters_of
 from peer.runtime.network import Network
 from peer.runtime.object_layer import LayerOptions, ObjectLayer
+from peer.runtime.parts import ClientPorts, Connections, Disk, Parts, PeerPort, SegmentWorkers, Status
 from peer.runtime.realenv import DiskThreads, LoopEnv
 from peer.runtime.recovery import stale_log, watermark
+from peer.runtime.recovery.override import given_up
+from peer.runtime.recovery.watermark import Watermark
 from peer.runtime.settings import ACCOUNTS, MAX_CHUNK_BYTES, PeerConfig, parse_networks
 from peer.services.backup.configurator import BackupConfigurator
 from peer.services.backup.guarded_stores import guarded_store
@@ -100,423 +105,533 @@ from ring.levels import SEEKS_LEVEL
 CLIENT_BUFFERS, REPLICA_BUFFERS, SERVE_BUFFERS = 24, 12, 4
 
 
-class Assembly:
-    """The parts of one peer.
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Base:
+    """What is known once the database is open. Every layer is built on it."""
 
-    Some parts depend on each other: the replica and its network, and the parts that report changes and those that react
-    to them. So `network` and `changes` are made first, and completed by `connect` when the other parts exist.
+    config: PeerConfig
+    directory: DataDir
+    shared: Shared | None
+    loop: asyncio.AbstractEventLoop
+    env: LoopEnv
+    budget: Budget
+    state: PeerState
+    me: str
+    masters: Masters
+    cluster_keys: ClusterKeys
+
+    @property
+    def board(self) -> Board | None:
+        return None if self.shared is None else self.shared.board
+
+    @property
+    def capacity_bytes(self) -> int:
+        return self.config.capacity_bytes or self.directory.total_bytes
+
+
+def assemble(
+    config: PeerConfig,
+    directory: DataDir,
+    loop: asyncio.AbstractEventLoop,
+    shared: Shared | None,
+    *,
+    end: Callable[[AtollError], None],
+    damaged: Callable[[str], None],
+) -> Parts:
+    """Open the database, and build a peer on it. Nothing listens or runs yet.
+
+    `end(why)` is called on the loop when the peer has to end by itself. `damaged(why)` is called when the metadata
+    database turns out to be damaged, in any thread and perhaps repeatedly.
+
+    May write DIR/cluster.key (`cluster_keys`). Raises Corrupt, Forgot, Full or StartupError if the directory or an
+    option cannot be used; then nothing is left open.
     """
-
-    def __init__(
-        self,
-        config: PeerConfig,
-        directory: DataDir,
-        loop: asyncio.AbstractEventLoop,
-        end: Callable[[AtollError], None],
-        damaged: Callable[[str], None],
-        shared: Shared | None = None,
-    ) -> None:
-        """`end(why)` is called on the loop when the peer has to end by itself. `damaged(why)` is called when the
-        metadata database turns out to be damaged, in any thread and perhaps repeatedly.
-
-        May write DIR/cluster.key (`cluster_keys`). Raises Corrupt, Forgot, Full or StartupError if the directory or an
-        option cannot be used; then nothing is left open.
-        """
-        self._config = config
-        self._directory = directory
-        self._loop = loop
-        self._end = end
-        self._shared = shared
-        self.machine_config = replace(config, zone=shared.machine) if shared and shared.machine else config
-        """For the name in certificates and alerts. A moved disk starts in the zone of its former machine."""
-        self._budget = Budget(memory_bytes(), 1 if shared is None else shared.disks)
-        self.running = Running(is_dev=bool(dev_socket()))
-        self._masters = masters_of(config)
-        keyring = Keyring(lambda: self._masters.keys)
-        cluster_keys(config, directory, keyring)
-        stale_log.settle(directory.path)
-        self.watermark = watermark.read(directory.segments_path)
-        """The watermark as it was before this start."""
-        self.env = LoopEnv(loop)
-        self.changes = Changes()
-        self.vitals = Vitals(directory.rows_path, directory.segments_path, self.changes)
-        self.rows = SqliteRows(
-            directory.rows_path,
-            loop,
-            options=SqliteOptions(
-                cache_bytes=self._budget.scaled(SqliteOptions().cache_bytes),
-                erase_after_s=config.erase_after_s,
-            ),
-            space=directory.ballast,
-            damaged=damaged,
-            monitor=self.vitals.rows,
-        )
-        try:
-            self.me = self._member_id()
-            logs.PEER.name, logs.PEER.id = config.name or self.me[:8], self.me
-            self.cluster_keys = ClusterKeys(
-                loop, directory, config.cluster_key_file, meta.load(self.rows, NOTE), keyring
-            )
-            self._storage()
-            self._core(self._devices())
-            self._segment_workers()
-            self._peer_port()
-            self._status()
-            self._share_ports()
-            self._object_layer()
-            self.core.on_epoch.append(self._require_keys)  # last, so that the journal has the epoch first
-            self._surfaces()
-        except BaseException:
-            self.rows.close()
-            raise
-
-    def _member_id(self) -> str:
-        """The member id in the database, or a new random one, which is not stored yet. Raises Forgot or StartupError if
-        the database is not this directory's (`rejoin.check_owner`), Older if the disk is ahead of it, and Corrupt if
-        its table `meta` is damaged."""
-        meta.check(self.rows)
-        me = (meta.load(self.rows, rejoin.MEMBER_KEY) or b"").decode()
-        if self.watermark and watermark.is_older(self.rows, self.watermark):
-            raise older_database.Older(self._directory, me, self.watermark)
-        rejoin.check_owner(self._directory, me)
-        older_database.withdraw_question(self._directory)
-        return me or secrets.token_hex(8)
-
-    def _storage(self) -> None:
-        """Build the chunk files and their disk threads. The segments are not opened yet."""
-        options = ChunkOptions(
-            limits=Limits(floor=self._directory.floor_bytes, capacity=self._config.capacity_bytes),
-            erase_after_s=self._config.erase_after_s,
-        )
-        self.files = ChunkFiles(self._directory.segments_path, options=options, monitor=self.vitals.segments)
-        self.disk = DiskThreads(self.files, self._loop)
-        self.disk.after_loop_read = self.rows.cache.discount
-        self.rows.cache.wake_disk = self.vitals.wake
-
-    def _devices(self) -> Devices:
-        """Build the buffer pools and the connections to other peers. `--join`, if given, replaces the seeds in the
-        address book."""
-        config, directory, shared = self._config, self._directory, self._shared
-        self.book = address_book(directory)
-        self.book.seeds = config.join or self.book.seeds
-        self.network = Network(self.book, self.running)
-        self.stats = Stats()
-        hello, address_of = self.network.hello, self.network.address_of
-        self.peers = Peers(
-            hello,
-            self.cluster_keys.accepted,
-            lambda sender, message, reply: answer(self.replica, sender, message, reply),
-            address_of,
-            stats=self.stats,
-            measured=self.book.round_trips.measured,
-        )
-        # A joining peer learns the cluster's chunk size only when it is admitted. Untouched pages take no memory.
-        first_size = config.chunk_bytes if config.found else MAX_CHUNK_BYTES
-        size = epoch.chunk_bytes if (epoch := stored_in(self.rows)) is not None else first_size
-        self.client_pool = BufferPool(self._budget.scaled(CLIENT_BUFFERS), name="client", chunk_bytes=size)
-        self.replica_pool = BufferPool(REPLICA_BUFFERS, name="replica", chunk_bytes=size)
-        self.serve_pool = BufferPool(SERVE_BUFFERS, name="serve", chunk_bytes=size)
-        self._siblings = None
-        if shared is not None and shared.inboxes:
-            self._siblings = Siblings(shared.board, shared.inboxes, shared.slot, self.me)
-        self.bulk = BulkClient(
-            hello,
-            self.cluster_keys.accepted,
-            address_of,
-            chunk_bytes=size,
-            stats=self.stats,
-            siblings=self._siblings,
-        )
-        storage = Storage(
-            self.rows,
-            self.disk,
-            self.client_pool,
-            held_bytes=lambda: self.files.stats["live_bytes"],
-            counted=lambda: not self.files.counting,
-            scratch=ScratchFile(directory.segments_path, lambda: self.files.full),
-            walk_scratch=ScratchFile(directory.segments_path, lambda: self.files.full),
-            floor_bytes=directory.floor_bytes,
-        )
-        return Devices(
-            env=self.env,
-            network=self.network,
-            book=self.book,
-            bulk=self.bulk,
-            storage=storage,
-            replica_pool=self.replica_pool,
-            serve_pool=self.serve_pool,
-            capacity_bytes=config.capacity_bytes or directory.total_bytes,
-            is_disk_waking=self.vitals.is_waking,
-            siblings=tuple if shared is None else shared.board.members,
-            boot_id=system.boot_id(),
-            work=self.disk.work,
-            budget=self._budget,
-        )
-
-    def _core(self, devices: Devices) -> None:
-        """Build the core, and connect it with what only a real peer has: cluster keys, page cache and sockets."""
-        config, keys, vitals = self._config, self.cluster_keys, self.vitals
-        options = HealingOptions(
-            garbage_after_s=config.garbage_after_s,
-            scrub_every_s=config.scrub_every_s,
-            scrub_bytes_per_s=config.scrub_bytes_per_s,
-            evict_after_s=config.evict_after_s,
-        )
-        core = self.core = Core(self.me, devices, options, self.running, self._end)
-        self.replica, self.healing = core.replica, core.healing
-        self.store, self.chunks = core.store, core.chunks
-        replica, epochs = self.replica, self.replica.epochs
-        self.network.connect(replica, self.peers)
-        keys.follow(epochs.current)
-        core.on_epoch.insert(0, self._follow_keys)  # before anything is sent because of that epoch
-        replica.seal_root, replica.open_root = keys.seal_root, keys.open_root
-        replica.throttle.disk_waits = lambda: vitals.rows.waited_for or vitals.segments.waited_for
-        if self._shared is not None:
-            replica.throttle.bandwidth.booked_s = self._shared.board.booked_s
-        self.files.may_sum = lambda: epochs.current is not None and epochs.current.format_level >= SEEKS_LEVEL
-        self.bulk.is_far = replica.is_far
-        self.chunks.peek = self.disk.peek
-        self.chunks.spread.is_cold = lambda: self.disk.is_cold
-        self.healing.eviction.host_of = lambda member: (self.network.address_of(member) or ("",))[0]
-
-    def _segment_workers(self) -> None:
-        replica = self.replica
-        self.census = Census(self.env, self.rows, self.files, self.store, replica.identity.boot)
-        self.census.on_partition = self.healing.build_digest
-        self.healing.workers.also_shown.append(partial(self.census.status, replica))
-        self.compaction = Compaction(
-            self.env,
-            self.files,
-            self.disk,
-            self.store,
-            self.client_pool,
-            replica.throttle,
-            self.healing.garbage.check,
-            self.healing.scrub.start,
-            self._bytes_beside_segments,
-            lambda: is_alone(self._directory.segments_home),
-        )
-        self.running.compaction = lambda: self.compaction.report
-
-    def _bytes_beside_segments(self) -> int:
-        directory = self._directory
-        if shared_pool(directory.rows_path.parent) != shared_pool(directory.segments_path):
-            return 0
-        # The database counts twice, because btrfs also keeps extents that are partly overwritten.
-        return 2 * self.rows.file_bytes + (directory.ballast.size if directory.ballast.held else 0)
-
-    def _follow_keys(self, epoch: Epoch) -> None:
-        self.cluster_keys.follow(epoch)
-        follow_root_key(self._directory, self.cluster_keys.open_root(epoch), self.cluster_keys.sealing_key)
-
-    def _require_keys(self, _: Epoch) -> None:
-        if error := self.cluster_keys.missing():
-            self._end(error)
-
-    def _peer_port(self) -> None:
-        """Build the listener for other peers, and its services. It does not listen yet."""
-        service = BulkService(self._loop, self.replica, self.store, self.files, self.serve_pool)
-        self.bulk_server = BulkServer(service.handle, self.replica_pool, stats=self.stats, lend=service.lend)
-        self.bulk_server.is_far = self.replica.is_far
-        self.exchange = Exchange(
-            self.network.hello,
-            self.cluster_keys.accepted,
-            self.network.on_exchange,
-            stats=self.stats,
-            measured=self.book.round_trips.measured,
-        )
-        services: dict[str, Service] = {
-            "calls": self.peers,
-            "bulk": self.bulk_server,
-            "gossip": self.exchange,
-        }
-        self.listener = Listener(
-            self.network.hello,
-            self.cluster_keys.accepted,
-            services,
-            stats=self.stats,
-            siblings=self._siblings,
-        )
-
-    def _status(self) -> None:
-        """Build the parts that report on this peer and the cluster, and connect `changes`."""
-        config = self._config
-        self.journal = Journal(self.env.wall_us, self.replica.identity.boot, self._local_notes(JOURNAL))
-        self.reporter = Reporter(self.journal, self.replica.epochs.current, self.me)
-        self.requests = Requests("api", OPERATIONS)
-        self.s3_requests = Requests("s3", S3_OPERATIONS)
-        self.sources = Sources(
-            name=config.name, zone=config.zone, capacity_bytes=config.capacity_bytes or self._directory.total_bytes,
-            directory=self._directory, rows=self.rows, files=self.files, vitals=self.vitals,
-            pools=(self.client_pool, self.replica_pool, self.serve_pool, *self.chunks.fragments.pools),
-            replica=self.replica, chunks=self.chunks,
-            healing=self.healing, address_of=self.network.address_of, journal=self.journal,
-            requests=AllPorts((self.requests, self.s3_requests)), running=self.running,
-            board=None if self._shared is None else self._shared.board, shared_pool=shared_pool, is_alone=is_alone,
-            rows_on_ssd=has_rows_on_ssd(self._directory.path),
+    budget = Budget(memory_bytes(), 1 if shared is None else shared.disks)
+    masters = masters_of(config)
+    keyring = Keyring(lambda: masters.keys)
+    cluster_keys(config, directory, keyring)
+    stale_log.settle(directory.path)
+    last_mark = watermark.read(directory.segments_path)
+    env = LoopEnv(loop)
+    vitals = Vitals(directory.rows_path, directory.segments_path)
+    options = SqliteOptions(
+        cache_bytes=budget.scaled(SqliteOptions().cache_bytes), erase_after_s=config.erase_after_s
+    )
+    rows = SqliteRows(
+        directory.rows_path,
+        loop,
+        options=options,
+        space=directory.ballast,
+        damaged=damaged,
+        monitor=vitals.rows,
+    )
+    try:
+        me = _member_id(directory, rows, last_mark)
+        logs.PEER.name, logs.PEER.id = config.name or me[:8], me
+        keys = ClusterKeys(loop, directory, config.cluster_key_file, meta.load(rows, NOTE), keyring)
+        base = _Base(
+            config=config, directory=directory, shared=shared, loop=loop, env=env, budget=budget, state=PeerState(),
+            me=me, masters=masters, cluster_keys=keys,
         )  # fmt: skip
-        self.about = partial(about, self.sources)
-        self.cluster = ClusterView(self.replica, lambda: self.running.membership, self.about, __version__)
-        self.cluster.polls.counters = partial(counters, self.sources)
-        self.workers = WorkersView(self.replica, self.healing.workers, self.cluster, self.healing.rate_limit)
-        self.cluster_journal = ClusterJournal(self.replica, self.journal, self.cluster.is_living)
-        self.replica.serve(Trace, ACCESS_LOG.recorder.on_trace, votes=False)
-        self.history = History(self.replica, self.cluster)
-        self.events = Events(self.cluster, self.workers, self.cluster_journal, self.history)
-        self.health_journal = HealthJournal(self.replica, self.cluster, self.journal)
-        notes, receivers = meta.Notes(self.env, self.rows), receivers_of(self.machine_config, self.journal)
-        self.alerts = Alerts(
-            self.env,
-            notes,
-            self.cluster_keys.sealer,
-            self.cluster,
-            self.journal,
-            receivers,
-            self.sources.board,
-        )
-        self.running.alerts, self.alerts.set_flags = self.alerts.report, self.vitals.flag
-        self.changes.on_any.append(self.alerts.request_poll)
-        self.sampler = Sampler(self.env, notes, lambda: self.rows.sequence, self.cluster.poll_snapshot)
-        damage_log = DamageLog(self.env, notes)
-        self.reporter.on_damage, self.running.damage_found_s = damage_log.note, lambda: damage_log.found_s
-        self.running.growth = lambda: self.sampler.samples
-        self.changes.connect(self.core, self.sources, self.peers, self.events, self.reporter)
+        return _build_layers(base, rows, vitals, last_mark, end)
+    except BaseException:
+        rows.close()
+        raise
 
-    def _local_notes(self, prefix: bytes) -> LocalNotes:
-        return LocalNotes(prefix, self.rows, self.rows.defer, self.cluster_keys.sealer)
 
-    def _fitness(self) -> Fitness:
-        if self.cluster.inactive_reasons():
-            return Fitness.WAITING
-        if self.replica.is_leaving:
-            return Fitness.LEAVING
-        if SLOW in self.vitals.flags:
-            return Fitness.SLOW_DISK
-        return Fitness.READY if self.cluster.ready()[0] else Fitness.NOT_READY
+def machine_config(config: PeerConfig, shared: Shared | None) -> PeerConfig:
+    """The options for the name in certificates and alerts. A moved disk starts in the zone of its former machine."""
+    return replace(config, zone=shared.machine) if shared and shared.machine else config
 
-    def _share_ports(self) -> None:
-        self.api_port = self.s3_port = None
-        self.stop_notice = StopNotice() if self._shared is None else self._shared.board.stop_notice
-        if self._shared is not None:
-            seat = Seat(self._shared, self.me, self._fitness)
-            self.changes.on_readiness.append(seat.changed)
-            self.api_port, self.s3_port = SharedPort(seat, API), SharedPort(seat, S3)
 
-    def _object_layer(self) -> None:
-        """Build objects, accounts and backups, and connect them with status. Raises StartupError if the options for
-        mails or the code hook are wrong."""
-        config, directory, running = self._config, self._directory, self.running
-        options = LayerOptions(
-            masters=self._masters,
-            sealer=self.cluster_keys.sealer,
-            upkeep_every_s=config.upkeep_every_s,
-            day_s=config.lifecycle_day_s,
-            open_store=partial(guarded_store, spool=config.data, clock_us=self.env.wall_us),
-            spool=config.data,
-            on_data_disk=partial(shares_disk, directories=(directory.rows_path, directory.segments_path)),
-            is_stuck=self.network.is_stuck,
-            accounts=AccountOptions(
-                **{name: getattr(config, name) for name in ACCOUNTS},
-                registration=config.registration,
-                registration_domains=tuple(config.registration_domains.replace(",", " ").split()),
-                public_url=tls_options.links_url(config),
-            ),
-            carrier=carrier_of(config, self.journal),
-            hook=hook_of(config),
-        )
-        layer = self.layer = ObjectLayer(self.core, options)
-        objects, accounts = layer.objects, layer.accounts
-        self.accounts, self.backups = accounts, layer.backups
-        accounts.key_use.resume(self._local_notes(KEY_USE))
-        self.keys = running.keys = objects.keys
-        self._masters.on_reload = self.cluster_keys.follow_masters
-        self.keys.on_checked = partial(self.cluster_keys.follow_masters, checked=True)
-        self.watch_keys = partial(objects.keys.watch, partial(objects.buckets.page, "", MAX_LISTED))
-        objects.damage.all_answer = self.cluster.all_answer
-        self.cluster.widened_deny_buckets = layer.widened.names
-        running.upload_turns = objects.uploads.queues.buffers
-        running.losses = layer.damage_search.report
-        running.sums = lambda: accounts.counting.sums
-        running.notifications = layer.sender.info
-        running.backups, running.is_loading_backups = self.backups.reports, self.backups.is_loading
-        running.restore = lambda: self.backups.restores.report
-        if self._shared is not None:
-            for kind in (
-                accounts.tenants,
-                accounts.users,
-                accounts.providers,
-                accounts.keys,
-                accounts.sessions,
-                accounts.links,
-                accounts.policies,
-                accounts.groups,
-            ):
-                kind.fresh.stamps = self._shared.board.stamps
+def _member_id(directory: DataDir, rows: SqliteRows, last_mark: Watermark | None) -> str:
+    """The member id in the database, or a new random one, which is not stored yet. Raises Forgot or StartupError if
+    the database is not this directory's (`rejoin.check_owner`), Older if the disk is ahead of it, and Corrupt if
+    its table `meta` is damaged."""
+    meta.check(rows)
+    me = (meta.load(rows, rejoin.MEMBER_KEY) or b"").decode()
+    if last_mark and watermark.is_older(rows, last_mark):
+        raise older_database.Older(directory, me, last_mark)
+    rejoin.check_owner(directory, me)
+    older_database.withdraw_question(directory)
+    return me or secrets.token_hex(8)
 
-    def _surfaces(self) -> None:
-        """Build the S3 and API servers. They do not listen yet."""
-        config, sources, layer = self._config, self.sources, self.layer
-        objects = layer.objects
-        note = partial(self.reporter.process, "client_hidden", level=WARNING)
-        proxies = Proxies(parse_networks(config.trusted_proxies), note, self.env.now)
-        self.rotation = Rotation(self.replica, self.cluster_keys, self.cluster.is_living)
-        self.running.old_seals = lambda: self.rotation.is_unfinished
-        context = ApiContext(
-            objects=objects,
-            accounts=self.accounts,
-            requests=self.requests,
-            limits=config.limits,
-            budget=objects.uploads.queues.clients,
-            proxies=proxies,
-            sites=config.sites,
-            replica=self.replica,
-            targets=layer.targets,
-            alerts=self.alerts,
-            mover=layer.mover,
-            backups=self.backups,
-            backup_setup=BackupConfigurator(
-                self.replica, self.backups, objects, self.accounts.sealer, self.cluster, config.data
-            ),
-            cluster=self.cluster,
-            endpoints=Endpoints(self.env, self.cluster),
-            workers=self.workers,
-            ring=RingAdmin(self.replica, self.cluster),
-            rotation=self.rotation,
-            events=self.events,
-            lookup=Lookup(self.replica, objects, self.cluster.snapshot),
-            journal=self.journal,
-            cluster_journal=self.cluster_journal,
-            history=self.history,
-            metrics=Metrics(
-                sources,
-                (self.requests, self.s3_requests),
-                self.cluster,
-                self.peers,
-                self.events,
-                self.accounts,
-                layer.sender,
-            ).render,
-            shared=self.api_port,
-            stop_notice=self.stop_notice,
-            metrics_public=config.metrics_public,
-            has_public_url=bool(config.public_url),
-            lab=Lab(dev_socket()),
-            previews=Previews(self._budget, self._shared),
-        )
-        self.api = ApiServer(context)
-        s3 = S3Context(
-            objects=objects,
-            accounts=self.accounts,
-            requests=self.s3_requests,
-            limits=config.limits,
-            budget=objects.uploads.queues.clients,
-            proxies=proxies,
-            replica=self.replica,
-            targets=layer.targets,
-            domain=config.domain,
-            api_port=config.api_port,
-            sites=config.sites,
-            health=partial(minio_status, context),
-            encrypt=partial(encrypt_bucket, context),
-        )
-        self.s3 = S3Server(s3)
+
+def _build_layers(
+    base: _Base,
+    rows: SqliteRows,
+    vitals: Vitals,
+    last_mark: Watermark | None,
+    end: Callable[[AtollError], None],
+) -> Parts:
+    # Disk and network are below the replica, but the format of new records and the greeting depend on its ring.
+    def get_replica() -> Replica:
+        return core.replica
+
+    # Objects ask the view of the cluster, which includes this peer's report on its objects.
+    def get_sources() -> Sources:
+        return status.sources
+
+    disk = _build_disk(base, rows, vitals, last_mark, get_replica)
+    connections = _build_connections(base, rows, get_replica)
+    core = _build_core(base, disk, connections, end)
+    segments = _build_segment_workers(base, disk, core)
+    peer_port = _build_peer_port(base, disk, connections, core)
+
+    journal = Journal(base.env.wall_us, core.replica.identity.boot, _local_notes(base, rows, JOURNAL))
+    cluster = _build_cluster_view(base, core, get_sources)
+    layer = _build_object_layer(base, disk, connections, core, cluster, journal)
+    rotation = Rotation(core.replica, base.cluster_keys, cluster.is_living)
+    status = _build_status(base, disk, connections, core, segments, layer, rotation, cluster, journal)
+
+    changes = Changes(core, status.sources, connections.peers, status.events, status.reporter)
+    changes.on_any.append(status.alerts.request_poll)
+    core.on_epoch.append(
+        partial(_require_keys, base.cluster_keys, end)
+    )  # last, so the journal has the epoch first
+    ports = _build_client_ports(base, connections, core, layer, rotation, status, changes)
+    return Parts(
+        me=base.me, env=base.env, state=base.state, cluster_keys=base.cluster_keys, disk=disk, connections=connections,
+        core=core, segments=segments, peer_port=peer_port, layer=layer, rotation=rotation, status=status,
+        changes=changes, ports=ports,
+    )  # fmt: skip
+
+
+# --- disk, network and core
+
+
+def _build_disk(
+    base: _Base,
+    rows: SqliteRows,
+    vitals: Vitals,
+    last_mark: Watermark | None,
+    get_replica: Callable[[], Replica],
+) -> Disk:
+    def may_sum() -> bool:
+        epoch = get_replica().epochs.current
+        return epoch is not None and epoch.format_level >= SEEKS_LEVEL
+
+    config, directory = base.config, base.directory
+    options = ChunkOptions(
+        limits=Limits(floor=directory.floor_bytes, capacity=config.capacity_bytes),
+        erase_after_s=config.erase_after_s,
+    )
+    files = ChunkFiles(directory.segments_path, may_sum=may_sum, options=options, monitor=vitals.segments)
+    threads = DiskThreads(files, base.loop, after_loop_read=rows.cache.discount)
+    return Disk(rows, files, threads, vitals, last_mark)
+
+
+def _build_connections(base: _Base, rows: SqliteRows, get_replica: Callable[[], Replica]) -> Connections:
+    """`--join`, if given, replaces the seeds in the address book."""
+    config, shared, accepted_keys = base.config, base.shared, base.cluster_keys.accepted
+    book = address_book(base.directory)
+    book.seeds = config.join or book.seeds
+    stats = Stats()
+    network = Network(book, base.state, accepted_keys, stats, get_replica)
+    # A joining peer learns the cluster's chunk size only when it is admitted. Untouched pages take no memory.
+    first_size = config.chunk_bytes if config.found else MAX_CHUNK_BYTES
+    chunk_bytes = epoch.chunk_bytes if (epoch := stored_in(rows)) is not None else first_size
+    siblings = None
+    if shared is not None and shared.inboxes:
+        siblings = Siblings(shared.board, shared.inboxes, shared.slot, base.me)
+    bulk = BulkClient(
+        network.hello,
+        accepted_keys,
+        network.address_of,
+        is_far=lambda member: get_replica().is_far(member),
+        chunk_bytes=chunk_bytes,
+        stats=stats,
+        siblings=siblings,
+    )
+    return Connections(book, network, network.peers, bulk, siblings, stats, chunk_bytes)
+
+
+def _build_core(base: _Base, disk: Disk, connections: Connections, end: Callable[[AtollError], None]) -> Core:
+    config, keys = base.config, base.cluster_keys
+    options = HealingOptions(
+        garbage_after_s=config.garbage_after_s,
+        scrub_every_s=config.scrub_every_s,
+        scrub_bytes_per_s=config.scrub_bytes_per_s,
+        evict_after_s=config.evict_after_s,
+    )
+    core = Core(base.me, _devices(base, disk, connections), options, base.state, end)
+
+    def follow_keys(epoch: Epoch) -> None:
+        keys.follow(epoch)
+        follow_root_key(base.directory, keys.open_root(epoch), keys.sealing_key)
+
+    keys.follow(core.replica.epochs.current)
+    core.on_epoch.insert(0, follow_keys)  # before anything is sent because of that epoch
+    return core
+
+
+def _devices(base: _Base, disk: Disk, connections: Connections) -> Devices:
+    directory, board, files, vitals = base.directory, base.board, disk.files, disk.vitals
+    pool = partial(BufferPool, chunk_bytes=connections.chunk_bytes)
+    storage = Storage(
+        disk.rows,
+        disk.threads,
+        pool(base.budget.scaled(CLIENT_BUFFERS), name="client"),
+        held_bytes=lambda: files.stats["live_bytes"],
+        counted=lambda: not files.counting,
+        scratch=ScratchFile(directory.segments_path, lambda: files.full),
+        walk_scratch=ScratchFile(directory.segments_path, lambda: files.full),
+        floor_bytes=directory.floor_bytes,
+    )
+    machine = LocalMachine(
+        is_disk_waking=vitals.is_waking,
+        disk_waits=lambda: vitals.rows.waited_for or vitals.segments.waited_for,
+        siblings=tuple if board is None else board.members,
+        booked_s=None if board is None else board.booked_s,
+    )
+    return Devices(
+        env=base.env,
+        network=connections.network,
+        book=connections.book,
+        bulk=connections.bulk,
+        storage=storage,
+        machine=machine,
+        root_seal=base.cluster_keys,
+        replica_pool=pool(REPLICA_BUFFERS, name="replica"),
+        serve_pool=pool(SERVE_BUFFERS, name="serve"),
+        capacity_bytes=base.capacity_bytes,
+        boot_id=system.boot_id(),
+        work=disk.threads.work,
+        budget=base.budget,
+    )
+
+
+def _require_keys(keys: ClusterKeys, end: Callable[[AtollError], None], _: Epoch) -> None:
+    if error := keys.missing():
+        end(error)
+
+
+def _build_segment_workers(base: _Base, disk: Disk, core: Core) -> SegmentWorkers:
+    replica, healing = core.replica, core.healing
+    census = Census(base.env, disk.rows, disk.files, core.store, replica.identity.boot, healing.build_digest)
+    healing.workers.also_shown.append(partial(census.status, replica))
+    compaction = Compaction(
+        base.env,
+        disk.files,
+        disk.threads,
+        core.store,
+        core.devices.storage.pool,
+        replica.throttle,
+        unreferenced=healing.garbage.check,
+        scrub=healing.scrub.start,
+        other_bytes=partial(_bytes_beside_segments, base.directory, disk.rows),
+        is_alone=lambda: is_alone(base.directory.segments_home),
+    )
+    return SegmentWorkers(census, compaction)
+
+
+def _bytes_beside_segments(directory: DataDir, rows: SqliteRows) -> int:
+    if shared_pool(directory.rows_path.parent) != shared_pool(directory.segments_path):
+        return 0
+    # The database counts twice, because btrfs also keeps extents that are partly overwritten.
+    return 2 * rows.file_bytes + (directory.ballast.size if directory.ballast.held else 0)
+
+
+def _build_peer_port(base: _Base, disk: Disk, connections: Connections, core: Core) -> PeerPort:
+    network, stats, accepted_keys = connections.network, connections.stats, base.cluster_keys.accepted
+    service = BulkService(base.loop, core.replica, core.store, disk.files, core.devices.serve_pool)
+    bulk_server = BulkServer(
+        service.handle, core.devices.replica_pool, is_far=core.replica.is_far, stats=stats, lend=service.lend
+    )
+    exchange = Exchange(
+        network.hello,
+        accepted_keys,
+        network.on_exchange,
+        stats=stats,
+        measured=connections.book.round_trips.measured,
+    )
+    services: dict[str, Service] = {"calls": connections.peers, "bulk": bulk_server, "gossip": exchange}
+    listener = Listener(network.hello, accepted_keys, services, stats=stats, siblings=connections.siblings)
+    return PeerPort(listener, bulk_server, exchange)
+
+
+# --- objects and status
+
+
+def _local_notes(base: _Base, rows: SqliteRows, prefix: bytes) -> LocalNotes:
+    return LocalNotes(prefix, rows, rows.defer, base.cluster_keys.sealer)
+
+
+def _build_cluster_view(base: _Base, core: Core, get_sources: Callable[[], Sources]) -> ClusterView:
+    return ClusterView(
+        core.replica,
+        lambda: base.state.membership,
+        lambda: about(get_sources()),
+        __version__,
+        counters=lambda: counters(get_sources()),
+        widened_deny_buckets=lambda: get_sources().widened_deny_buckets(),
+    )
+
+
+def _build_object_layer(
+    base: _Base, disk: Disk, connections: Connections, core: Core, cluster: ClusterView, journal: Journal
+) -> ObjectLayer:
+    """Raises StartupError if the options for mails or the code hook are wrong."""
+    config, directory, keys = base.config, base.directory, base.cluster_keys
+    options = LayerOptions(
+        masters=base.masters,
+        sealer=keys.sealer,
+        checks=ClusterChecks(cluster.all_answer, partial(find_obstacle, core.replica, cluster)),
+        upkeep_every_s=config.upkeep_every_s,
+        day_s=config.lifecycle_day_s,
+        open_store=partial(guarded_store, spool=config.data, clock_us=base.env.wall_us),
+        spool=config.data,
+        on_data_disk=partial(shares_disk, directories=(directory.rows_path, directory.segments_path)),
+        is_stuck=connections.network.is_stuck,
+        stamps=None if base.board is None else base.board.stamps,
+        accounts=AccountOptions(
+            **{name: getattr(config, name) for name in ACCOUNTS},
+            registration=config.registration,
+            registration_domains=tuple(config.registration_domains.replace(",", " ").split()),
+            public_url=tls_options.links_url(config),
+        ),
+        carrier=carrier_of(config, journal),
+        hook=hook_of(config),
+    )
+    layer = ObjectLayer(core, options)
+    layer.accounts.key_use.resume(_local_notes(base, disk.rows, KEY_USE))
+    base.masters.on_reload.append(keys.follow_masters)
+    layer.objects.keys.on_checked.append(partial(keys.follow_masters, checked=True))
+    return layer
+
+
+def _build_status(
+    base: _Base,
+    disk: Disk,
+    connections: Connections,
+    core: Core,
+    segments: SegmentWorkers,
+    layer: ObjectLayer,
+    rotation: Rotation,
+    cluster: ClusterView,
+    journal: Journal,
+) -> Status:
+    """Raises StartupError if the options for alerts are wrong."""
+    env, replica, healing, devices = base.env, core.replica, core.healing, core.devices
+    notes = meta.Notes(env, disk.rows)
+    receivers = receivers_of(machine_config(base.config, base.shared), journal)
+    alerts = Alerts(
+        env,
+        notes,
+        base.cluster_keys.sealer,
+        cluster,
+        journal,
+        receivers,
+        base.board,
+        set_flags=disk.vitals.flag,
+    )
+    sampler = Sampler(env, notes, lambda: disk.rows.sequence, cluster.poll_snapshot)
+    damage_log = DamageLog(env, notes)
+    api_requests, s3_requests = Requests("api", OPERATIONS), Requests("s3", S3_OPERATIONS)
+    sources = Sources(
+        name=base.config.name,
+        zone=base.config.zone,
+        is_dev=bool(dev_socket()),
+        state=base.state,
+        board=base.board,
+        journal=journal,
+        requests=AllPorts((api_requests, s3_requests)),
+        # the disk
+        capacity_bytes=base.capacity_bytes,
+        directory=base.directory,
+        rows=disk.rows,
+        files=disk.files,
+        vitals=disk.vitals,
+        rows_on_ssd=has_rows_on_ssd(base.directory.path),
+        shared_pool=shared_pool,
+        is_alone=is_alone,
+        compaction=lambda: segments.compaction.report,
+        damage_found_s=lambda: damage_log.found_s,
+        # the core
+        replica=replica,
+        chunks=core.chunks,
+        healing=healing,
+        pools=(devices.storage.pool, devices.replica_pool, devices.serve_pool, *core.chunks.fragments.pools),
+        address_of=connections.network.address_of,
+        given_up=given_up(disk.rows),
+        # objects, accounts and backups
+        keys=layer.objects.keys,
+        upload_turns=layer.objects.uploads.queues.buffers,
+        links_url=layer.accounts.public_url,
+        sums=lambda: layer.accounts.counting.sums,
+        losses=layer.damage_search.report,
+        widened_deny_buckets=layer.widened.names,
+        notifications=layer.sender.info,
+        backups=layer.backups.reports,
+        is_loading_backups=layer.backups.is_loading,
+        restore=lambda: layer.backups.restores.report,
+        # the cluster
+        old_seals=lambda: rotation.is_unfinished,
+        alerts=alerts.report,
+        growth=lambda: sampler.samples,
+    )
+    workers = WorkersView(replica, healing.workers, cluster, healing.rate_limit)
+    cluster_journal = ClusterJournal(replica, journal, cluster.is_living)
+    history = History(replica, cluster)
+    replica.serve(Trace, ACCESS_LOG.recorder.on_trace, votes=False)
+    return Status(
+        sources=sources,
+        cluster=cluster,
+        workers=workers,
+        reporter=Reporter(journal, replica.epochs.current, base.me, on_damage=damage_log.note),
+        cluster_journal=cluster_journal,
+        health_journal=HealthJournal(replica, cluster, journal),
+        history=history,
+        events=Events(cluster, workers, cluster_journal, history),
+        alerts=alerts,
+        sampler=sampler,
+        api_requests=api_requests,
+        s3_requests=s3_requests,
+    )
+
+
+# --- the ports for clients
+
+
+def _build_client_ports(
+    base: _Base,
+    connections: Connections,
+    core: Core,
+    layer: ObjectLayer,
+    rotation: Rotation,
+    status: Status,
+    changes: Changes,
+) -> ClientPorts:
+    shared_api = shared_s3 = None
+    if base.shared is not None:
+        seat = Seat(base.shared, base.me, partial(_fitness, status))
+        changes.on_readiness.append(seat.changed)
+        shared_api, shared_s3 = SharedPort(seat, API), SharedPort(seat, S3)
+    api = _api_context(base, connections, core, layer, rotation, status, shared_api)
+    return ClientPorts(
+        api=ApiServer(api),
+        s3=S3Server(_s3_context(base.config, api, status.s3_requests)),
+        shared_api=shared_api,
+        shared_s3=shared_s3,
+        stop_notice=api.stop_notice,
+    )
+
+
+def _fitness(status: Status) -> Fitness:
+    if status.cluster.inactive_reasons():
+        return Fitness.WAITING
+    if status.sources.replica.is_leaving:
+        return Fitness.LEAVING
+    if SLOW in status.sources.vitals.flags:
+        return Fitness.SLOW_DISK
+    return Fitness.READY if status.cluster.ready()[0] else Fitness.NOT_READY
+
+
+def _api_context(
+    base: _Base,
+    connections: Connections,
+    core: Core,
+    layer: ObjectLayer,
+    rotation: Rotation,
+    status: Status,
+    shared_port: SharedPort | None,
+) -> ApiContext:
+    config, replica, cluster = base.config, core.replica, status.cluster
+    objects, accounts = layer.objects, layer.accounts
+    note_hidden_client = partial(status.reporter.process, "client_hidden", level=WARNING)
+    requests = status.api_requests, status.s3_requests
+    metrics = Metrics(
+        status.sources, requests, cluster, connections.peers, status.events, accounts, layer.sender
+    )
+    return ApiContext(
+        objects=objects,
+        accounts=accounts,
+        requests=status.api_requests,
+        limits=config.limits,
+        budget=objects.uploads.queues.clients,
+        proxies=Proxies(parse_networks(config.trusted_proxies), note_hidden_client, base.env.now),
+        sites=config.sites,
+        replica=replica,
+        targets=layer.targets,
+        alerts=status.alerts,
+        mover=layer.mover,
+        backups=layer.backups,
+        backup_setup=BackupConfigurator(
+            replica, layer.backups, objects, accounts.sealer, cluster, config.data
+        ),
+        cluster=cluster,
+        endpoints=Endpoints(base.env, cluster),
+        workers=status.workers,
+        ring=RingAdmin(replica, cluster),
+        rotation=rotation,
+        events=status.events,
+        lookup=Lookup(replica, objects, cluster.snapshot),
+        journal=status.sources.journal,
+        cluster_journal=status.cluster_journal,
+        history=status.history,
+        metrics=metrics.render,
+        shared=shared_port,
+        stop_notice=StopNotice() if base.board is None else base.board.stop_notice,
+        metrics_public=config.metrics_public,
+        has_public_url=bool(config.public_url),
+        lab=Lab(dev_socket()),
+        previews=Previews(base.budget, base.shared),
+    )
+
+
+def _s3_context(config: PeerConfig, api: ApiContext, requests: Requests) -> S3Context:
+    return S3Context(
+        objects=api.objects,
+        accounts=api.accounts,
+        requests=requests,
+        limits=api.limits,
+        budget=api.budget,
+        proxies=api.proxies,
+        replica=api.replica,
+        targets=api.targets,
+        sites=api.sites,
+        domain=config.domain,
+        api_port=config.api_port,
+        health=partial(minio_status, api),
+        encrypt=partial(encrypt_bucket, api),
+    )

@@ -40,7 +40,15 @@ _NEWEST = b"segments/newest"
 class Census:
     """The count of one start, whose number is `boot`."""
 
-    def __init__(self, env: Env, rows: RowStore, files: ChunkFiles, store: ChunkStore, boot: int) -> None:
+    def __init__(
+        self,
+        env: Env,
+        rows: RowStore,
+        files: ChunkFiles,
+        store: ChunkStore,
+        boot: int,
+        on_partition: Callable[[ChunkStore, int], Awaitable[None]],
+    ) -> None:
         self._env = env
         self._rows = rows
         self._files = files
@@ -53,7 +61,7 @@ class Census:
         self._lost = 0
         self._read = 0  # rows
         self._began_s = env.now()
-        self.on_partition: Callable[[ChunkStore, int], Awaitable[None]] | None = None
+        self.on_partition = on_partition
         """Called after the rows of a partition came from the disk, so that others can read them while they are cached."""
 
     # --- the highest id (CENSUS-3)
@@ -67,7 +75,7 @@ class Census:
         """Keep that id in the rows from now on. Call it once this start is durable, and only if no row marks a chunk as
         lost: a start has to read such rows, to see whether their bytes are there again."""
         for store in self._stores:
-            store.beside_chunk = self._beside
+            store.beside_chunk.append(self._beside)
         with suppress(AtollError):  # then the next start reads the rows
             await durable(self._env, partial(self._rows.commit, [self._write()]))
 
@@ -96,7 +104,7 @@ class Census:
         for store in self._stores:
             self._cursors[store] = b""
             store.is_gone = self._files.lacks
-            store.before_change = partial(self._count_ahead, store)
+            store.before_change.append(partial(self._count_ahead, store))
 
     async def run(self, throttle: Throttle) -> None:
         """Count what is left to count."""
@@ -127,7 +135,7 @@ class Census:
         await read_rows(
             self._env, self._rows, self.step, touch=lambda: [self._rows.scan(*one) for one in pages]
         )
-        if self.on_partition is not None and self._rows.cache.cold:
+        if self._rows.cache.cold:
             for partition in range(_partition_at(before), _partition_at(self._cursors.get(store, before))):
                 with suppress(AtollError):  # it only saves seeks
                     await self.on_partition(store, partition)

@@ -17,32 +17,29 @@ from ring.epoch import Epoch
 
 
 class Changes:
-    """Calls every part that has to react to a change. All methods must be called in the loop's thread.
+    """Calls every part that has to react to a change. All methods must be called in the loop's thread."""
 
-    The parts that report changes and those that react to them depend on each other: the journal reads the vitals, which
-    report changes to it. So this object is made before them, and `connect` completes it before the peer runs.
-    """
-
-    def __init__(self) -> None:
+    def __init__(
+        self, core: Core, sources: Sources, peers: Peers, events: Events, reporter: Reporter
+    ) -> None:
+        """Listen to the core and to the vitals. Gossip calls `member` once it runs."""
         self.on_any: list[Callable[[], None]] = []
         """Called after each change of the ring, of a member, or of this peer's flags."""
         self.on_readiness: list[Callable[[], None]] = []
         """As `on_any`, but of a member only if it dies or returns. Suspicions must be cheap: overload brings many."""
         self._living: set[str] = set()
-
-    def connect(self, core: Core, sources: Sources, peers: Peers, events: Events, reporter: Reporter) -> None:
-        """Set the parts that react to changes."""
         self._sources = sources
-        self._running = sources.running
+        self._state = sources.state
         self._replica = sources.replica
         self._healing = sources.healing
         self._core = core
         self._peers = peers
         self._events = events
         self._reporter = reporter
-        self._replica.identity.on_old_copy = self._old_copy
+        self._replica.identity.on_old_copy.append(self._old_copy)
+        sources.vitals.listeners.append(self)
         core.on_epoch.append(self._on_epoch)
-        core.on_level = peers.part_with_outdated  # those that are too old for the new format level
+        core.on_level.append(peers.part_with_outdated)  # those that are too old for the new format level
 
     def _tell_any(self, *, affects_readiness: bool = True) -> None:
         for listener in self.on_any:
@@ -60,8 +57,8 @@ class Changes:
         self._events.epoch(epoch)
         self._reporter.epoch(epoch)
         self._tell_any()
-        if self._running.membership is not None:
-            self._running.membership.update(epoch=epoch.order)
+        if self._state.membership is not None:
+            self._state.membership.update(epoch=epoch.order)
 
     def member(self, view: MemberView) -> None:
         """Pass gossip's news of another member to status, the core and the order in which replicas are asked. If the
@@ -85,7 +82,7 @@ class Changes:
     def flags(self, flags: frozenset[str]) -> None:
         """This peer's own condition has changed (`status.vitals`). Announce the flags in gossip and status, once gossip
         runs, and update the order in which replicas are asked."""
-        if (membership := self._running.membership) is not None:
+        if (membership := self._state.membership) is not None:
             membership.update(flags=flags)
             self._events.member(membership.members()[0])
             self._reporter.flags(flags, about(self._sources))

@@ -37,8 +37,8 @@ async def try_chunks(segments: Path) -> None:
     """Raise StartupError if chunks cannot be stored in `segments` and read back. If the disk refuses them, only warn:
     a peer must start on a full or failing disk, to serve and to delete."""
     folder = segments / FOLDER
-    files = ChunkFiles(folder, options=OPTIONS, fatal=log.warning)
-    disk = DiskThreads(files, asyncio.get_running_loop())
+    files = ChunkFiles(folder, may_sum=lambda: True, options=OPTIONS, fatal=log.warning)
+    disk = DiskThreads(files, asyncio.get_running_loop(), after_loop_read=lambda: None)
     try:
         await in_thread(partial(shutil.rmtree, folder, ignore_errors=True))  # a killed start leaves it
         await in_thread(partial(files.open, [], lambda *_: None))

@@ -15,16 +15,16 @@ from __future__ import annotations
 
 import logging
 import random
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import Protocol
 
-from atoll.errors import AtollError, StartupError, Unavailable
+from atoll.errors import AtollError, StartupError
 from peer.base import erasure
 from peer.base.buffers import BufferPool
 from peer.base.memory import PLENTY, Budget
-from peer.health.status.local.sources import Running
+from peer.health.status.local.sources import PeerState
 from peer.network.membership.addressbook import AddressBook
 from peer.objects.references import NAMING
 from peer.replication import env, messages
@@ -35,11 +35,12 @@ from peer.replication.chunks.ranges import on_read_range
 from peer.replication.chunks.shared import Bulk
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.env import Env, Reply, Work, answer_later, durable, here
+from peer.replication.garbage.attempts import ATTEMPT_BYTES
 from peer.replication.healing.departure import Removed
 from peer.replication.healing.service import Healing, HealingOptions
 from peer.replication.healing.storage import Storage
 from peer.replication.hints import Hints
-from peer.replication.replica import Listeners, Replica
+from peer.replication.replica import Listeners, LocalMachine, Replica, RootSeal
 from peer.replication.timekeeper import Timekeeper
 from peer.runtime import join
 from peer.runtime.cluster_file import joined_at
@@ -54,8 +55,8 @@ class Network(env.Network, join.Dialer, Protocol):
     def is_known_alive(self, member_id: str) -> bool:
         """Whether gossip has heard of the member, and believes it alive or suspect."""
 
-    def round_trip_s(self, member_id: str) -> float:
-        """0 if it is not known."""
+    def host_of(self, member_id: str) -> str:
+        """The host at which a member is reached now; "" if that is not known."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -71,10 +72,8 @@ class Devices:
     replica_pool: BufferPool
     serve_pool: BufferPool
     capacity_bytes: int
-    is_disk_waking: Callable[[bool], Awaitable[bool]]
-    """See `SpinUps.own_disk`."""
-    siblings: Callable[[], Collection[str]] = tuple
-    """The members on this machine."""
+    machine: LocalMachine
+    root_seal: RootSeal
     boot_id: str = ""
     """Changes when the machine reboots."""
     chance: random.Random = join.CHANCE
@@ -113,34 +112,33 @@ class Core:
         me: str,
         devices: Devices,
         options: HealingOptions,
-        running: Running,
+        state: PeerState,
         end: Callable[[AtollError], None],
     ) -> None:
         self.me, self.devices = me, devices
         self.env, self.rows = devices.env, devices.storage.rows
-        self._running = running
+        self._state = state
         self._end = end
         self.on_epoch: list[Callable[[Epoch], None]] = [self._follow_ring]
         """Called in this order when a new epoch is in force."""
-        self.on_level: Callable[[], None] = lambda: None
+        self.on_level: list[Callable[[], None]] = []
         """See `Listeners.level`."""
         self.on_workers: list[Callable[[], None]] = []
         """Called once, to start the background work that needs a vote."""
-        self.is_founding: Callable[[], bool] = lambda: False
-        """No peer is admitted while it is true."""
+        self.before_admission: list[Callable[[], None]] = []
+        """Called when a peer asks to join. One that raises an AtollError refuses that peer."""
 
-        hints = Hints(self.env, self.rows, devices.capacity_bytes)
-        listeners = Listeners(self._on_epoch, end, hints.missed, lambda: self.on_level())
-        replica = self.replica = Replica(self.env, devices.network, self.rows, me, listeners)
-        replica.spin_ups.own_disk = devices.is_disk_waking
-        replica.preference.round_trip_s = devices.network.round_trip_s
-        replica.registers.set_sibling_check(self._is_healthy_sibling)
+        listeners = Listeners(self._on_epoch, end, self._on_missed, self._on_level)
+        replica = self.replica = Replica(
+            self.env, devices.network, self.rows, me, listeners, devices.machine, devices.root_seal
+        )
         replica.serve(messages.Join, self._on_join, votes=False)
         self.timekeeper = Timekeeper(replica, self.rows, devices.boot_id)
         if (epoch := replica.epochs.current) is not None and epoch.has_fragments:
             erasure.load()
 
         storage = devices.storage
+        hints = Hints(self.env, self.rows, devices.capacity_bytes, self._at_end_of_attempt)
         self.store = ChunkStore(self.env, self.rows, storage.disk, replica, devices.replica_pool, hints)
         self.chunks = Chunks(
             self.env,
@@ -149,13 +147,20 @@ class Core:
             devices.bulk,
             storage.pool,
             devices.replica_pool,
-            devices.siblings,
+            devices.machine.siblings,
             work=devices.work,
             budget=devices.budget,
         )
         replica.serve(messages.ReadRange, partial(on_read_range, self.store, devices.serve_pool))
         self.healing = Healing(
-            replica, self.chunks, storage, NAMING, devices.network.is_known_alive, end, options
+            replica,
+            self.chunks,
+            storage,
+            NAMING,
+            devices.network.is_known_alive,
+            end,
+            options,
+            host_of=devices.network.host_of,
         )
 
     # --- start
@@ -232,28 +237,30 @@ class Core:
         for listener in self.on_epoch:
             listener(epoch)
 
+    def _on_level(self) -> None:
+        for listener in self.on_level:
+            listener()
+
+    def _on_missed(self, member: str, key: bytes, ballot: bytes) -> None:
+        self.store.hints.missed(member, key, ballot)
+
+    def _at_end_of_attempt(self, hint_key: bytes, callback: Callable[[], None]) -> None:
+        self.replica.attempts.at_end(hint_key[-ATTEMPT_BYTES:], callback)
+
     def _follow_ring(self, epoch: Epoch) -> None:
         if epoch.has_fragments:
             erasure.load()
         self.devices.book.ring(joined_at(epoch, self.me))
-        self._running.forgetful.intersection_update(member.id for member in epoch.everybody)
+        self._state.forgetful.intersection_update(member.id for member in epoch.everybody)
         self.healing.ring_changed(epoch)
 
     def _on_join(self, message: messages.Join, reply: Reply[messages.EpochOk]) -> None:
         """Answer a JOIN message in a task, because an admission takes several calls to other peers. Raises Unavailable
         if this peer is in no ring yet."""
-        if self.is_founding():  # a peer that joins now could create a bucket without encryption
-            raise Unavailable("this cluster is being founded; try again")
-        running = self._running
+        for listener in self.before_admission:
+            listener()
         admission = partial(
-            join.admit, self.replica, self.replica.epoch, self.devices.network, running.membership, message,
-            forgot=running.forgetful.add,
+            join.admit, self.replica, self.replica.epoch, self.devices.network, self._state.membership, message,
+            forgot=self._state.forgetful.add,
         )  # fmt: skip
         answer_later(self.env, admission, reply, "admission")
-
-    def _is_healthy_sibling(self, member: str) -> bool:
-        return (
-            member in self.devices.siblings()
-            and member not in (self.me, *self.replica.degraded)
-            and self.replica.may_be_alive(member)
-        )

@@ -16,7 +16,7 @@ import time
 from peer.base.machine import Shared
 from peer.base.tasks import poll_until
 from peer.gateway.http.sharing import CHANGED_S
-from peer.runtime.assembly import Assembly
+from peer.runtime.parts import Parts
 
 log = logging.getLogger("atoll.peer")
 
@@ -24,8 +24,8 @@ SIGNALS_APART_S = 0.5
 """Ctrl-C signals all processes at once, so a peer may learn of the stop before its supervisor does."""
 
 
-async def drain(parts: Assembly, shared: Shared | None, drain_s: float) -> None:
-    notice = parts.stop_notice
+async def drain(parts: Parts, shared: Shared | None, drain_s: float) -> None:
+    notice = parts.ports.stop_notice
     if shared is None:
         notice.give(time.monotonic(), drain_s)
     else:  # only the supervisor gives notice, because a machine stays ready if a single peer stops
@@ -41,29 +41,30 @@ async def drain(parts: Assembly, shared: Shared | None, drain_s: float) -> None:
         await poll_until(shared.board.is_drained, deadline_s - time.monotonic())
 
 
-async def drain_before_removal(parts: Assembly, drain_s: float) -> None:
+async def drain_before_removal(parts: Parts, drain_s: float) -> None:
     """Drain whenever this peer begins to leave (STOP-5). The ports stay open, as the removal may be aborted."""
-    transition, changed = parts.healing.transition, asyncio.Event()
+    transition, changed = parts.core.healing.transition, asyncio.Event()
     parts.changes.on_readiness.append(changed.set)
 
     async def wait_until(*, is_leaving: bool) -> None:
-        while parts.replica.is_leaving != is_leaving:
+        while parts.core.replica.is_leaving != is_leaving:
             await changed.wait()
             changed.clear()
-        parts.s3.is_leaving = parts.api.is_leaving = is_leaving
+        parts.ports.s3.is_leaving = parts.ports.api.is_leaving = is_leaving
 
     while True:
         transition.has_clients = True
         await wait_until(is_leaving=True)
         # First the siblings and the load balancers must notice.
-        await asyncio.sleep(2 * CHANGED_S + parts.stop_notice.needed_s(time.monotonic(), drain_s))
+        await asyncio.sleep(2 * CHANGED_S + parts.ports.stop_notice.needed_s(time.monotonic(), drain_s))
         await asyncio.gather(
-            parts.s3.dismiss_clients(parts.s3_port), parts.api.dismiss_clients(parts.api_port)
+            parts.ports.s3.dismiss_clients(parts.ports.shared_s3),
+            parts.ports.api.dismiss_clients(parts.ports.shared_api),
         )
         transition.has_clients = False
         await wait_until(is_leaving=False)
 
 
-async def close_ports(parts: Assembly) -> None:
-    parts.events.close()  # these streams do not end by themselves
-    await asyncio.gather(parts.s3.stop(), parts.api.stop())
+async def close_ports(parts: Parts) -> None:
+    parts.status.events.close()  # these streams do not end by themselves
+    await asyncio.gather(parts.ports.s3.stop(), parts.ports.api.stop())

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
+from atoll.errors import Unavailable
 from peer.base.jobs.workers import Worker
 from peer.gateway.api.data.moves import log_file
 from peer.gateway.dav.locktable import LockTable
@@ -24,7 +25,7 @@ from peer.objects.callers import as_system
 from peer.objects.damage_search import DamageSearch
 from peer.objects.encryption.masters import Masters
 from peer.objects.lifecycle.upkeep import Upkeep
-from peer.objects.store import INLINE_MAX, Objects
+from peer.objects.store import INLINE_MAX, ClusterChecks, Objects
 from peer.replication import meta
 from peer.runtime.core import Core
 from peer.runtime.join import FOUNDER_KEY
@@ -42,14 +43,16 @@ class LayerOptions:
 
     masters: Masters
     sealer: Sealer
+    checks: ClusterChecks
     upkeep_every_s: float
     day_s: float
     """The length of a day in lifecycle rules."""
     open_store: OpenStore
     backups: backup.Options = backup.DEFAULT
     spool: Path | None = None
-    on_data_disk: Callable[[Path], bool] = lambda _: False
-    is_stuck: Callable[[str], bool] = lambda _: False
+    on_data_disk: Callable[[Path], bool]
+    is_stuck: Callable[[str], bool]
+    stamps: memoryview | None
     accounts: AccountOptions = field(default_factory=AccountOptions)
     carrier: MailTransport | None = None
     hook: Hook | None = None
@@ -62,6 +65,16 @@ class ObjectLayer:
     def __init__(self, core: Core, options: LayerOptions) -> None:
         replica, rows, devices = core.replica, core.rows, core.devices
         self._core = core
+        accounts = self.accounts = Accounts(
+            replica,
+            options.sealer,
+            Argon2(),
+            options.accounts,
+            carrier=options.carrier,
+            hook=options.hook,
+            lacks=partial(lacks_of, core.healing),
+            stamps=options.stamps,
+        )
         objects = self.objects = Objects(
             replica,
             core.chunks,
@@ -71,21 +84,13 @@ class ObjectLayer:
             options.masters,
             devices.work,
             devices.budget,
+            checks=options.checks,
+            quotas=accounts.quotas,
         )
         objects.keys.founding = meta.load(rows, FOUNDER_KEY) is not None
         self.upkeep = Upkeep(replica, rows, objects, pass_every_s=options.upkeep_every_s, day_s=options.day_s)
         self.damage_search = DamageSearch(replica, rows, core.chunks, core.healing, objects.damage)
         self.widened = Widened(replica, objects)
-        accounts = self.accounts = Accounts(
-            replica,
-            options.sealer,
-            Argon2(),
-            options.accounts,
-            carrier=options.carrier,
-            hook=options.hook,
-            lacks=partial(lacks_of, core.healing),
-        )
-        objects.obey(accounts.quotas)
         self.mover = Mover(replica, rows, objects, accounts, log_file)
         expiring = [
             *rules(accounts, objects.buckets),
@@ -113,10 +118,14 @@ class ObjectLayer:
         """They may use every bucket."""
 
         core.healing.workers.expect(*self._system_workers, self.backups.worker, accounts.counting)
-        core.is_founding = lambda: objects.keys.founding
+        core.before_admission.append(self._refuse_while_founding)
         core.on_epoch.append(lambda _: accounts.counting.wake())
         core.on_epoch.append(accounts.key_use.follow)
         core.on_workers.append(self._start_workers)
+
+    def _refuse_while_founding(self) -> None:
+        if self.objects.keys.founding:  # a peer that joins now could create a bucket without encryption
+            raise Unavailable("this cluster is being founded; try again")
 
     def _start_workers(self) -> None:
         env, workers = self._core.env, self._core.healing.workers

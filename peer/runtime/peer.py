@@ -23,19 +23,19 @@ from peer.health.status.placement import rezoning
 from peer.health.status.timeline.journal import ERROR, INFO
 from peer.identity.accounts.signin.first import create_first_operator
 from peer.network.membership.service import Membership, Transport
+from peer.objects.buckets import MAX_LISTED
 from peer.replication import meta
 from peer.replication.agreement.identity import Amnesia
 from peer.replication.env import durable
 from peer.replication.healing.departure import Removed
 from peer.replication.ownrows import OwnRows
-from peer.runtime import advertise, founding, join, masterkeys, rejoin, summary, tls_options
-from peer.runtime.assembly import Assembly
+from peer.runtime import advertise, founding, join, rejoin, summary, tls_options
+from peer.runtime.assembly import assemble, machine_config
 from peer.runtime.chunk_trial import try_chunks
 from peer.runtime.drain import close_ports, drain, drain_before_removal
 from peer.runtime.duplicate import Search
 from peer.runtime.housekeeping import do_housekeeping
 from peer.runtime.identity_files import next_steps, write_files, write_root_key
-from peer.runtime.recovery.override import given_up
 from peer.runtime.resignation import Resignation
 from peer.runtime.segment_check import in_thread, open_segments
 from peer.runtime.settings import PEER_FILE, PeerConfig, is_initialised
@@ -73,13 +73,13 @@ class Peer:
         loop: asyncio.AbstractEventLoop,
         shared: Shared | None = None,
     ) -> None:
-        """Open the database and build the peer's parts (`Assembly`). Raises Corrupt, Forgot, Full or StartupError if
+        """Open the database and build the peer's parts (`assemble`). Raises Corrupt, Forgot, Full or StartupError if
         the directory or an option cannot be used; then nothing is left open."""
         self.fatal: AtollError | None = None
         """Why this peer has to end, if it was not asked to stop."""
         self.ended = asyncio.Event()
         """Set when `fatal` is set."""
-        self.on_confirmed: Callable[[], None] = lambda: None
+        self.on_confirmed: list[Callable[[], None]] = []
         self._config = config
         self._directory = directory
         self._loop = loop
@@ -87,22 +87,21 @@ class Peer:
         self._has_marked_lost = False
         self._ran = False
         self._built = False  # until then the constructor itself reports a damaged database
-        self._parts = Assembly(config, directory, loop, self._end, self._damaged, shared)
+        self._parts = assemble(config, directory, loop, shared, end=self._end, damaged=self._damaged)
         self._built = True
-        self._running = self._parts.running
-        self._running.given_up = given_up(self._parts.rows)
-        self._replica = self._parts.replica
+        self._state = self._parts.state
+        self._replica = self._parts.core.replica
         self._twin = None if shared is None else Twin(self._parts, directory, shared)
         self._resignation = Resignation(self._parts, shared, self._twin)
         self._watermark = WatermarkKeeper(self._parts, directory, config.erase_after_s)
+        self._bucket_keys = self._parts.layer.objects.keys
         self.me = self._parts.me
-        self._parts.cluster_keys.on_change = self._use_keys
+        self._parts.cluster_keys.on_change.append(self._use_keys)
         self._parts.core.on_workers.append(self._start_workers)
-        self._parts.keys.find_obstacle = partial(masterkeys.find_obstacle, self._replica, self._parts.cluster)
 
     def waits_for(self) -> list[str]:
         """A list with the first thing that this peer waits for before it can serve, in words; empty if it serves."""
-        waits = self._parts.cluster.inactive_reasons()
+        waits = self._parts.status.cluster.inactive_reasons()
         return [self._twin.advice] if waits and self._twin is not None and self._twin.advice else waits
 
     # --- start
@@ -118,7 +117,7 @@ class Peer:
         config, parts = self._config, self._parts
         await parts.core.start(self)
         self._run_tasks()
-        parts.reporter.process("started", f"{self._name} has started, version {__version__}")
+        parts.status.reporter.process("started", f"{self._name} has started, version {__version__}")
         log.info(
             "peer %s (id %s) of cluster %s answers on %s",
             self._name, self.me, self._replica.epoch.cluster_id, address_text(config.advertised_host, config.api_port),
@@ -128,14 +127,14 @@ class Peer:
         config, parts = self._config, self._parts
         await in_thread(partial(summary.resume_journal, parts, self._directory.rows_path))
         here = config.advertised_host, config.peer_port
-        was_at = parts.book.be_at(here)
+        was_at = parts.connections.book.be_at(here)
         if before is not None:
             await self._refuse_copy(before, here, was_at)
         adopting, self._has_marked_lost = await open_segments(
             parts, self._directory.segments_path, self._directory.rows_path
         )
         await try_chunks(self._directory.segments_path)
-        await parts.listener.start(config.host, config.peer_port)
+        await parts.peer_port.listener.start(config.host, config.peer_port)
         return adopting
 
     async def enter_ring(self) -> None:
@@ -147,9 +146,9 @@ class Peer:
                 f"{config.data} has not joined a cluster yet; start it with --join HOST:PEERPORT"
             )
         write = meta.write(rejoin.MEMBER_KEY, self.me.encode())
-        await durable(parts.env, partial(parts.rows.commit, [write]))
+        await durable(parts.env, partial(parts.disk.rows.commit, [write]))
         member = join.member_of(config, self.me, self._directory.total_bytes)
-        await join.enter(config, member, self._replica, parts.peers)
+        await join.enter(config, member, self._replica, parts.connections.peers)
 
     def check_ring(self, newest: Epoch) -> None:
         stored = opened_if_possible(self._directory.read_json(PEER_FILE), self._parts.cluster_keys.accepted())
@@ -163,34 +162,38 @@ class Peer:
             with suppress(Full, ReadOnly):  # a full disk still serves reads
                 await self._replica.epochs.install(newest)  # before the ports open to the former key (ROOT-1)
         if not self._has_marked_lost:
-            await parts.census.keep_newest()
-        if config.found and not is_initialised(config.data) and parts.keys.masters.fingerprints:
+            await parts.segments.census.keep_newest()
+        if config.found and not is_initialised(config.data) and self._bucket_keys.masters.fingerprints:
             await self._replica.identity.confirm(lambda: self._replica.epoch)
-            await parts.keys.set_policy(True)
+            await self._bucket_keys.set_policy(True)
         if before is not None:
-            may_lag = parts.book.latest() if before.key_record else []
-            await join.check_seeds(config, before.cluster_id, parts.peers, may_lag)
+            may_lag = parts.connections.book.latest() if before.key_record else []
+            await join.check_seeds(config, before.cluster_id, parts.connections.peers, may_lag)
         if error := parts.cluster_keys.missing():
             raise error
         opened, key = self._replica.open_root(self._replica.epoch), parts.cluster_keys.sealing_key
         has_founded = config.found and not is_initialised(config.data)
         write_files(self._directory, config, self.me, opened, key)
-        if has_founded and parts.api_port is None:  # `atoll serve` gives its own advice
+        if has_founded and parts.ports.shared_api is None:  # `atoll serve` gives its own advice
             print(next_steps(config, opened.cluster_id), flush=True)
-        if parts.api_port is not None and self._directory.read_json(ROOT_FILE) is None:
+        if parts.ports.shared_api is not None and self._directory.read_json(ROOT_FILE) is None:
             write_root_key(self._directory, opened, key)  # every disk of `atoll serve` has it
-        parts.keys.check_own_copy(OwnRows(self._replica, parts.rows))
+        self._bucket_keys.check_own_copy(OwnRows(self._replica, parts.disk.rows))
 
     async def serve(self) -> None:
         config, parts = self._config, self._parts
         self._secure()
         await self._start_gossip()
-        await parts.api.start(config.host, config.api_port, self._running.certificates, parts.api_port)
-        await parts.s3.start(config.host, config.s3_port, self._running.certificates, parts.s3_port)
+        await parts.ports.api.start(
+            config.host, config.api_port, self._state.certificates, parts.ports.shared_api
+        )
+        await parts.ports.s3.start(
+            config.host, config.s3_port, self._state.certificates, parts.ports.shared_s3
+        )
 
     def confirmed(self) -> None:
         self._parts.env.spawn_loop(self._watermark.watch, "watermark")
-        for listener in (*self._parts.changes.on_readiness, self.on_confirmed):
+        for listener in (*self._parts.changes.on_readiness, *self.on_confirmed):
             self._loop.call_soon(listener)  # an error here would repeat the confirmation
 
     async def _refuse_copy(self, ring: Epoch, here: tuple[str, int], was_at: tuple[str, int] | None) -> None:
@@ -198,8 +201,8 @@ class Peer:
         this peer's address, `was_at` that of its last start; None if that is not known."""
         parts = self._parts
         joined = next(((one.host, one.peer_port) for one in ring.everybody if one.id == self.me), here)
-        search = Search(self.me, ring.cluster_id, parts.peers, parts.exchange)
-        await search.refuse(here, was_at or joined, parts.book.latest())
+        search = Search(self.me, ring.cluster_id, parts.connections.peers, parts.peer_port.exchange)
+        await search.refuse(here, was_at or joined, parts.connections.book.latest())
 
     def _secure(self) -> None:
         """If the options ask for TLS, load or issue the certificate, start the task that reloads it, and set the TLS
@@ -207,43 +210,46 @@ class Peer:
         parts = self._parts
         found = self._with_tls_options(tls_options.certificates)
         if found is not None:
-            self._running.certificates = found
-            self._running.links_url = parts.accounts.public_url
-            parts.vitals.flag([(TLS, True)])
+            self._state.certificates = found
+            parts.disk.vitals.flag([(TLS, True)])
             parts.env.spawn_loop(found.watch, "certificates")
 
     def _with_tls_options[T](self, make: Callable[..., T]) -> T:
         parts, keys = self._parts, self._parts.cluster_keys
         return make(
-            parts.machine_config, [keys.in_use, *keys.new], self._replica.epoch.cluster_id, self._directory.path,
-            parts.sources.board is not None, lambda: parts.env.wall_us() / 1e6,
+            machine_config(self._config, self._shared), [keys.in_use, *keys.new], self._replica.epoch.cluster_id,
+            self._directory.path, self._shared is not None, lambda: parts.env.wall_us() / 1e6,
         )  # fmt: skip
 
     def _use_keys(self) -> None:
         """Pass changed cluster keys to the connections, gossip and the authority of `--tls auto`."""
-        parts, keys, running = self._parts, self._parts.cluster_keys, self._running
-        parts.peers.retire_links(keys.former)
-        parts.peers.part_with_outdated()
-        parts.bulk_server.keep_only(keys.accepted())
-        if running.membership is not None:
-            running.membership.use_keys(keys.accepted())
-        if running.certificates is not None and running.certificates.authority is not None:
-            running.certificates.take_from(self._with_tls_options(tls_options.issued))
+        parts, keys, state = self._parts, self._parts.cluster_keys, self._state
+        parts.connections.peers.retire_links(keys.former)
+        parts.connections.peers.part_with_outdated()
+        parts.peer_port.bulk_server.keep_only(keys.accepted())
+        if state.membership is not None:
+            state.membership.use_keys(keys.accepted())
+        if state.certificates is not None and state.certificates.authority is not None:
+            state.certificates.take_from(self._with_tls_options(tls_options.issued))
 
     async def _start_gossip(self) -> None:
         """Start gossip with this peer's record, and contact the seeds in the background. Raises StartupError if the UDP
         port cannot be bound."""
         config, parts = self._config, self._parts
         epoch, boot = self._replica.epoch, self._replica.identity.boot
-        record = join.record_of(config, self.me, self._name, boot, epoch.order, parts.vitals.flags)
-        transport = Transport(epoch.cluster_id, parts.cluster_keys.accepted(), config.host, parts.exchange)
-        membership = self._running.membership = Membership(
+        record = join.record_of(config, self.me, self._name, boot, epoch.order, parts.disk.vitals.flags)
+        transport = Transport(
+            epoch.cluster_id, parts.cluster_keys.accepted(), config.host, parts.peer_port.exchange
+        )
+        membership = self._state.membership = Membership(
             record, transport, on_change=parts.changes.member,
-            rng=parts.env.rng, on_superseded=self._superseded, book=parts.book,
+            rng=parts.env.rng, on_superseded=self._superseded, book=parts.connections.book,
         )  # fmt: skip
         await membership.start()
-        parts.env.spawn(membership.join(parts.book.seeds), "gossip join")
-        parts.env.spawn_loop(partial(membership.watch_links, self._zones, parts.stats.failures), "links")
+        parts.env.spawn(membership.join(parts.connections.book.seeds), "gossip join")
+        parts.env.spawn_loop(
+            partial(membership.watch_links, self._zones, parts.connections.stats.failures), "links"
+        )
 
     def _zones(self) -> dict[str, str]:
         return {member.id: member.zone for member in self._replica.epoch.everybody}
@@ -252,42 +258,48 @@ class Peer:
         """Start the peer's background tasks."""
         parts, directory = self._parts, self._directory
         self._ran = True
-        spawn_loop, pools = parts.env.spawn_loop, parts.sources.pools
+        spawn_loop, pools = parts.env.spawn_loop, parts.status.sources.pools
         spawn_loop(partial(join.watch_key, self._config, self._replica, self._end), "cluster key")
-        spawn_loop(partial(parts.census.run, self._replica.throttle), "census")
+        spawn_loop(partial(parts.segments.census.run, self._replica.throttle), "census")
         spawn_loop(
-            partial(do_housekeeping, directory, parts.rows, parts.files, pools, self._full), "housekeeping"
+            partial(do_housekeeping, directory, parts.disk.rows, parts.disk.files, pools, self._full),
+            "housekeeping",
         )
-        spawn_loop(parts.vitals.watch, "vitals")
+        spawn_loop(parts.disk.vitals.watch, "vitals")
         spawn_loop(
-            partial(rejoin.keep_ring, directory, self.me, lambda: self._replica.epoch, parts.book),
+            partial(
+                rejoin.keep_ring, directory, self.me, lambda: self._replica.epoch, parts.connections.book
+            ),
             "ring notes",
         )
-        own_state = partial(watched, parts.sources), partial(activity, parts.sources)
-        spawn_loop(partial(parts.reporter.watch, parts.env, *own_state), "journal")
-        spawn_loop(parts.health_journal.watch, "health journal")
-        spawn_loop(parts.history.watch, "history")
-        spawn_loop(parts.sampler.watch, "growth")
-        if parts.alerts.receivers:
-            spawn_loop(parts.alerts.watch, "alerts")
-        if parts.sources.board is None:
+        own_state = partial(watched, parts.status.sources), partial(activity, parts.status.sources)
+        spawn_loop(partial(parts.status.reporter.watch, parts.env, *own_state), "journal")
+        spawn_loop(parts.status.health_journal.watch, "health journal")
+        spawn_loop(parts.status.history.watch, "history")
+        spawn_loop(parts.status.sampler.watch, "growth")
+        if parts.status.alerts.receivers:
+            spawn_loop(parts.status.alerts.watch, "alerts")
+        if parts.status.sources.board is None:
             spawn_loop(self._watch_address, "own address")
-        spawn_loop(parts.watch_keys, "master keys")
+        objects = parts.layer.objects
+        spawn_loop(partial(objects.keys.watch, partial(objects.buckets.page, "", MAX_LISTED)), "master keys")
         spawn_loop(self._resignation.watch, "resignation")
         spawn_loop(partial(drain_before_removal, parts, self._config.drain_s), "drain before removal")
         if self._twin is not None:
             spawn_loop(self._twin.watch, "twin")
-        if (board := parts.sources.board) is not None:
-            spawn_loop(lambda: rezoning.watch(self._replica, parts.cluster, board, self._config.zone), "zone")
+        if (board := parts.status.sources.board) is not None:
+            spawn_loop(
+                lambda: rezoning.watch(self._replica, parts.status.cluster, board, self._config.zone), "zone"
+            )
 
     async def _note_key(self) -> None:
         """Remember the key with which a majority has admitted this peer, so that a line that is added to its file in the
         wrong place, or in place of it, is not taken for the key in use."""
         parts = self._parts
-        if not self._replica.epoch.key_record and meta.load(parts.rows, NOTE) is None:
+        if not self._replica.epoch.key_record and meta.load(parts.disk.rows, NOTE) is None:
             write = meta.write(NOTE, parts.cluster_keys.sealer.fingerprint)
             with suppress(AtollError):  # the next start tries again
-                await durable(parts.env, partial(parts.rows.commit, [write]))
+                await durable(parts.env, partial(parts.disk.rows.commit, [write]))
 
     def _start_workers(self) -> None:
         """Start the background work that needs a vote, including the creation of `first_user`."""
@@ -295,26 +307,26 @@ class Peer:
         env.spawn(self._note_key(), "note of the cluster key")
         folders = self._directory.rows_path.parent, self._directory.segments_path
         env.spawn_loop(partial(leftovers.remove_later, folders, self._config.erase_after_s / 2), "leftovers")
-        if parts.files.may_be_coarse:
-            parts.healing.workers.add(parts.compaction)
+        if parts.disk.files.may_be_coarse:
+            parts.core.healing.workers.add(parts.segments.compaction)
         env.spawn_loop(parts.rotation.watch, "old seals")
-        if parts.keys.founding:
+        if self._bucket_keys.founding:
             env.spawn_loop(self._turn_on_encryption, "encryption")
         if name := self._config.first_user:
             first = partial(
-                create_first_operator, env, parts.accounts.users, name, self._config.first_user_password
+                create_first_operator, env, parts.layer.accounts.users, name, self._config.first_user_password
             )
             env.spawn_loop(first, "first user")
 
     async def _turn_on_encryption(self) -> None:
         """Complete a founding by machines with master keys. Any of their peers may do it; each tries until it is done."""
         parts = self._parts
-        while parts.keys.founding:
+        while self._bucket_keys.founding:
             try:
-                if await parts.keys.policy() is None:
-                    await parts.keys.set_up()
-                await durable(parts.env, partial(parts.rows.commit, [meta.remove(join.FOUNDER_KEY)]))
-                parts.keys.founding = False
+                if await self._bucket_keys.policy() is None:
+                    await self._bucket_keys.set_up()
+                await durable(parts.env, partial(parts.disk.rows.commit, [meta.remove(join.FOUNDER_KEY)]))
+                self._bucket_keys.founding = False
             except AtollError as error:
                 log.info("encryption for new buckets is not turned on yet, trying again: %s", error)
                 await asyncio.sleep(SAFE_EVERY_S)
@@ -323,13 +335,13 @@ class Peer:
         """When another address has to be advertised (`advertise`), end this peer, so that it starts again with that
         address."""
         try:
-            await advertise.watch(self._config, self._parts.book.places)
+            await advertise.watch(self._config, self._parts.connections.book.places)
         except advertise.Moved as error:
             self._end(error)
 
     def _full(self, full: bool) -> None:
         """Set or clear this peer's FULL flag."""
-        self._parts.vitals.flag([(FULL, full)])
+        self._parts.disk.vitals.flag([(FULL, full)])
 
     @property
     def _name(self) -> str:
@@ -354,7 +366,7 @@ class Peer:
     def _end(self, error: AtollError) -> None:
         """Log `error`, store it in `fatal` and set `ended`, on which `run` stops the peer. If a later process runs as
         this member, Amnesia is replaced by a StartupError, so that this process does not come back under a new id."""
-        membership = self._running.membership
+        membership = self._state.membership
         if isinstance(error, Amnesia) and membership is not None and membership.superseded:
             error = StartupError(
                 f"another process runs as this peer (member id {self.me}) and was started later, so this one stops: one of"
@@ -363,7 +375,7 @@ class Peer:
             )
         is_requested = type(error) is Removed  # its subclasses are removals against this peer's will
         log.log(logging.INFO if is_requested else logging.ERROR, "%s", error)
-        self._parts.reporter.process("fatal", str(error), INFO if is_requested else ERROR)
+        self._parts.status.reporter.process("fatal", str(error), INFO if is_requested else ERROR)
         self.fatal = error
         self.ended.set()
 
@@ -379,10 +391,10 @@ class Peer:
         once. Does nothing if the constructor has failed."""
         if not self._built or isinstance(self.fatal, rejoin.Forgot):
             return
-        if self._parts.rows.dead:
+        if self._parts.disk.rows.dead:
             self._end(rejoin.Forgot(reason))
-        elif not self._running.damage:
-            self._running.damage = reason
+        elif not self._state.damage:
+            self._state.damage = reason
             self._parts.env.spawn_loop(partial(self._leave_when_safe, reason), "damaged database")
 
     async def _leave_when_safe(self, reason: str) -> None:
@@ -392,7 +404,7 @@ class Peer:
         while True:
             if (
                 self._twin is not None and self._twin.stands_in()
-            ) or await self._parts.cluster.can_spare_me():
+            ) or await self._parts.status.cluster.can_spare_me():
                 return self._end(rejoin.Forgot(reason))
             await asyncio.sleep(SAFE_EVERY_S)
 
@@ -400,9 +412,9 @@ class Peer:
         """Give requests in flight up to `drain_s`, announce the stop in gossip unless a later process runs as this
         member, then close all parts. The data directory stays open. No acknowledged write is lost if a part of this is
         skipped."""
-        parts, membership = self._parts, self._running.membership
-        parts.reporter.process("stopping", "the process stops")
-        parts.cluster.polls.is_stopping = True
+        parts, membership = self._parts, self._state.membership
+        parts.status.reporter.process("stopping", "the process stops")
+        parts.status.cluster.polls.is_stopping = True
         if self._ran and self.fatal is None:
             await drain(parts, self._shared, self._config.drain_s)
         else:
@@ -413,24 +425,30 @@ class Peer:
             )
         if membership is not None:
             await membership.stop(leave=not membership.superseded)
-        await parts.listener.close()
+        await parts.peer_port.listener.close()
         with suppress(TimeoutError):
             await asyncio.wait_for(parts.core.timekeeper.stop(), LAST_WRITE_S)
         await parts.env.close()
-        for part in (parts.backups, parts.peers, parts.exchange, parts.bulk, parts.bulk_server):
+        for part in (
+            parts.layer.backups,
+            parts.connections.peers,
+            parts.peer_port.exchange,
+            parts.connections.bulk,
+            parts.peer_port.bulk_server,
+        ):
             await part.close()
         flushed = asyncio.Event()
-        parts.store.flush(flushed.set)
+        parts.core.store.flush(flushed.set)
         with suppress(TimeoutError):
             await asyncio.wait_for(flushed.wait(), LAST_WRITE_S)
-        await asyncio.to_thread(parts.disk.close)
-        await asyncio.to_thread(parts.files.close)
+        await asyncio.to_thread(parts.disk.threads.close)
+        await asyncio.to_thread(parts.disk.files.close)
         if self._replica.identity.confirmed:
-            parts.accounts.key_use.stop()  # the commit below stores all notes (NOTE-1)
+            parts.layer.accounts.key_use.stop()  # the commit below stores all notes (NOTE-1)
             # Shrinking changes pages without a new commit number. Every earlier copy of the log must lack the last one.
             with suppress(Unavailable):
-                parts.rows.commit([], lambda _: None)
-        parts.rows.close()
+                parts.disk.rows.commit([], lambda _: None)
+        parts.disk.rows.close()
         if self._replica.identity.confirmed:
             await self._watermark.write()
         if self.fatal is None or isinstance(self.fatal, advertise.Moved):  # also after a failed start

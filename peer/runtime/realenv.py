@@ -93,7 +93,14 @@ class DiskThreads:
     waiting; hashes, and reads from the page cache, do not queue behind them.
     """
 
-    def __init__(self, files: ChunkFiles, loop: asyncio.AbstractEventLoop, threads: int = 8) -> None:
+    def __init__(
+        self,
+        files: ChunkFiles,
+        loop: asyncio.AbstractEventLoop,
+        threads: int = 8,
+        *,
+        after_loop_read: Callable[[], None],
+    ) -> None:
         """Make four pools of up to `threads` threads. The methods that are taken over from `files`,
         such as `named`, run in the caller's thread."""
         self._files = files
@@ -106,7 +113,8 @@ class DiskThreads:
         self._small_running = False
         self.is_cold = False
         """Whether the last large read missed the page cache."""
-        self.after_loop_read: Callable[[], None] = lambda: None
+        self.after_loop_read = after_loop_read
+        """Called after a read on the loop, which the cache of the rows must not take for its own."""
         self.named = files.named
         self.abandon = files.abandon
         self.unnamed = files.unnamed

@@ -13,7 +13,7 @@ from peer.base.jobs.loops import every
 from peer.base.machine import Shared
 from peer.health.status.local.vitals import READ_ONLY
 from peer.replication.healing.release import Need
-from peer.runtime.assembly import Assembly
+from peer.runtime.parts import Parts
 from peer.runtime.twin import EVERY_S, HANGS_S, READ_ONLY_S, Twin
 from peer.storage.durable import end_process
 from ring.eviction import is_changing
@@ -22,9 +22,9 @@ MAX_PREPARE_S = 30.0
 
 
 class Resignation:
-    def __init__(self, parts: Assembly, shared: Shared | None, twin: Twin | None) -> None:
+    def __init__(self, parts: Parts, shared: Shared | None, twin: Twin | None) -> None:
         self._parts, self._shared, self._twin = parts, shared, twin
-        self._release, self._vitals = parts.healing.release, parts.vitals
+        self._release, self._vitals = parts.core.healing.release, parts.disk.vitals
         self._writable_s = self._spare_s = self._prepare_s = self._began_s = parts.env.now()
 
     async def watch(self) -> NoReturn:
@@ -39,13 +39,13 @@ class Resignation:
         self._writable_s = self._spare_s = env.now() - EVERY_S  # the previous check found the disk sound
 
     async def _look(self) -> None:
-        if self._parts.running.resigning is None and not self._vitals.failing.is_set():
+        if self._parts.state.resigning is None and not self._vitals.failing.is_set():
             await self._rest()
         parts, now_s = self._parts, self._parts.env.now()
         if not (read_only := READ_ONLY in self._vitals.flags):
             self._writable_s = now_s
         if not (read_only or self._vitals.silent_s):
-            parts.running.resigning, self._spare_s = None, now_s
+            parts.state.resigning, self._spare_s = None, now_s
             if now_s >= self._prepare_s:
                 settled_s = min(MAX_PREPARE_S, (now_s - self._began_s) / 10)
                 members = len(self._release.ring.members)  # each asks all others
@@ -55,7 +55,7 @@ class Resignation:
         need = await self._need()
         if need is not Need.VITAL:
             self._spare_s = now_s
-        parts.running.resigning = now_s - self._spare_s < READ_ONLY_S  # one late answer changes no advice
+        parts.state.resigning = now_s - self._spare_s < READ_ONLY_S  # one late answer changes no advice
         if need is Need.NONE and self._vitals.silent_s > HANGS_S:
             self._resign(hangs=True)
         if need is Need.NONE and READ_ONLY in self._vitals.flags and now_s - self._writable_s > READ_ONLY_S:
@@ -65,9 +65,9 @@ class Resignation:
         if self._twin is not None and self._twin.stands_in():
             return Need.NONE
         need, ring = await self._release.need(reads=not self._vitals.silent_s), self._release.ring
-        self._parts.running.dispensable = need is Need.NONE
+        self._parts.state.dispensable = need is Need.NONE
         has_siblings = self._shared is not None and len(self._shared.board.members()) > 1
-        holds_up = is_changing(ring) or ring.order > self._parts.replica.epoch.order
+        holds_up = is_changing(ring) or ring.order > self._parts.core.replica.epoch.order
         return need if has_siblings or holds_up else Need.VITAL
 
     def _resign(self, *, hangs: bool) -> NoReturn:
@@ -76,5 +76,5 @@ class Resignation:
             self._shared.board.resign(self._shared.slot, hangs)
         why = f"has not answered for {self._vitals.silent_s:.0f} s" if hangs else "has become read-only"
         end_process(
-            f"the disk of {self._parts.sources.directory.path} {why}, and the others can go on without it"
+            f"the disk of {self._parts.status.sources.directory.path} {why}, and the others can go on without it"
         )

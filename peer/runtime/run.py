@@ -301,7 +301,7 @@ async def _run_once(
             supervisor.set_peer(
                 peer.waits_for, f"{SERVING} {address_text(config.advertised_host, config.api_port)}"
             )
-            peer.on_confirmed = supervisor.report  # without waiting for its next turn
+            peer.on_confirmed.append(supervisor.report)  # without waiting for its next turn
             supervisor.report()  # a single peer may be confirmed already
             await _unless(stop, peer.ended.wait())
         if peer.fatal is not None:

@@ -20,7 +20,7 @@ from peer.replication.chunks.rows import BOTH, KEYS_END, ROWS_PER_PAGE, named_ex
 from peer.replication.env import RowStore, durable
 from peer.replication.healing.adoption import begin_adoption, is_adopting
 from peer.runtime import summary
-from peer.runtime.assembly import Assembly
+from peer.runtime.parts import Parts
 from peer.runtime.recovery.watermark import may_be_copy
 from peer.storage.records import Extent, described
 
@@ -36,42 +36,44 @@ class Opened(NamedTuple):
     """Rows mark chunks as lost."""
 
 
-async def open_segments(parts: Assembly, segments: Path, database: Path) -> Opened:
+async def open_segments(parts: Parts, segments: Path, database: Path) -> Opened:
     """Open the segments, and give the parts what the last process had computed, if that is still true. Raises
     StartupError, or Full if the result cannot be written."""
-    files, rows, census = parts.files, parts.rows, parts.census
+    files, rows, census = parts.disk.files, parts.disk.rows, parts.segments.census
     kept = await in_thread(partial(summary.take, database, rows.sequence))
-    last_start = parts.replica.identity.history.last_start
+    last_start = parts.core.replica.identity.history.last_start
     # They differ if the database last ran with another disk, such as a copy, or if an older database was accepted.
-    was_exchanged = parts.watermark is not None and parts.watermark.opened != last_start
+    was_exchanged = parts.disk.watermark is not None and parts.disk.watermark.opened != last_start
     if was_exchanged:
         with suppress(Full, ReadOnly):  # such a disk still starts
             await begin_adoption(parts.env, rows)
     adopting = was_exchanged or is_adopting(rows) or await in_thread(partial(_other_disk, rows, segments))
     newest, marked = census.newest(), False
-    was_copied = may_be_copy(segments, parts.watermark)
+    was_copied = may_be_copy(segments, parts.disk.watermark)
     if adopting or was_copied or newest is None or _few(rows):
-        marked = parts.running.lacked_chunks = await _compare(parts, adopting, adopting or was_copied)
+        marked = parts.state.lacked_chunks = await _compare(parts, adopting, adopting or was_copied)
     else:
         report = await in_thread(partial(files.open, (), lambda *_: None, newest=newest))
         if kept is None or kept.segments is None or not files.counted(kept.segments):
             census.begin()
         else:
-            parts.store.held_bytes, parts.store.fragments.held_bytes = kept.held
+            parts.core.store.held_bytes, parts.core.store.fragments.held_bytes = kept.held
         log.info("segments: %d%s", report.segments, "; their chunks are being counted" * files.counting)
     if kept is not None:
         summary.resume(
-            parts, kept, chunks=not (files.counting or parts.store.damaged or parts.store.fragments.damaged)
+            parts,
+            kept,
+            chunks=not (files.counting or parts.core.store.damaged or parts.core.store.fragments.damaged),
         )
-    if (was_exchanged or was_copied) and (parts.store.damaged or parts.store.fragments.damaged):
+    if (was_exchanged or was_copied) and (parts.core.store.damaged or parts.core.store.fragments.damaged):
         log.warning(
             "%s lacks chunks that its database names. If either is a copy, prefer the original", segments
         )
-        parts.healing.scrub.start()  # what was quarantined on the other disk may be intact on this one
+        parts.core.healing.scrub.start()  # what was quarantined on the other disk may be intact on this one
     return Opened(adopting, marked)
 
 
-async def _compare(parts: Assembly, adopting: bool, is_in_doubt: bool) -> bool:
+async def _compare(parts: Parts, adopting: bool, is_in_doubt: bool) -> bool:
     """Open the segments and compare them with all rows. A chunk whose segment is missing or too short
     is durably marked as lost, and no longer counts as a copy. The mark is removed from one whose bytes are there again.
     If the disk `is_in_doubt`, a chunk in a hole, or in the zeros at the end of a segment, is lost too.
@@ -80,8 +82,8 @@ async def _compare(parts: Assembly, adopting: bool, is_in_doubt: bool) -> bool:
 
     Return whether any chunk is marked as lost now.
     """
-    env, files, rows = parts.env, parts.files, parts.rows
-    stores = parts.store, parts.store.fragments  # FRAG-8
+    env, files, rows = parts.env, parts.disk.files, parts.disk.rows
+    stores = parts.core.store, parts.core.store.fragments  # FRAG-8
     lost: list[tuple[bytes, Extent]] = []
     # Chunks that were lost at an earlier start. The extent is set when `named` meets them.
     before: dict[bytes, Extent | None] = {}
@@ -111,7 +113,7 @@ async def _compare(parts: Assembly, adopting: bool, is_in_doubt: bool) -> bool:
         it from `before`."""
         nonlocal gone
         gone += 1
-        parts.store.of(name).held_bytes -= extent.length
+        parts.core.store.of(name).held_bytes -= extent.length
         if name in before:
             del before[name]
             return
@@ -125,10 +127,10 @@ async def _compare(parts: Assembly, adopting: bool, is_in_doubt: bool) -> bool:
         "segments: %d, chunks: %d, lost: %d, there again: %d", report.segments, report.named, gone, len(again)
     )  # fmt: skip
     if lost:
-        await parts.census.forget_newest()
+        await parts.segments.census.forget_newest()
     for store in stores:
         for both, keep in ((lost, store.damage.lost), (again, store.damage.found_again)):
-            some = [one for one in both if parts.store.of(one[0]) is store]
+            some = [one for one in both if parts.core.store.of(one[0]) is store]
             for at in range(0, len(some), 1000):
                 await durable(env, partial(keep, some[at : at + 1000]))
     return gone > 0

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 import msgpack
 
 from peer.base.system import is_file
-from peer.runtime.assembly import Assembly
+from peer.runtime.parts import Parts
 from peer.services.backup.journal import SavedJournal
 from peer.storage.durable import write_file
 
@@ -49,27 +49,27 @@ class Summary(NamedTuple):
     misplaced: Any
 
 
-def write(parts: Assembly, database: Path) -> None:
+def write(parts: Parts, database: Path) -> None:
     """Write the summary of a peer whose database is closed. Blocks; a failure is only logged."""
-    replica, healing = parts.replica, parts.healing
+    replica, healing = parts.core.replica, parts.core.healing
     epoch, sums = replica.epochs.current, replica.acceptor.sums
     if epoch is None or epoch.previous is not None or replica.recovering:
         return
-    damaged = parts.store.damaged or parts.store.fragments.damaged
-    if parts.rows.dead or parts.running.damage or damaged or healing.scrub.knows_damage:
+    damaged = parts.core.store.damaged or parts.core.store.fragments.damaged
+    if parts.disk.rows.dead or parts.state.damage or damaged or healing.scrub.knows_damage:
         return
     mine = [at for at, owners in enumerate(epoch.table.all_owners) if parts.me in owners]
     seated = [at for at in range(1 << epoch.partition_power) if healing.fragment_dataset.seat(at)]
     try:
         if database.stat().st_size >= LEAST_BYTES:
             summary = Summary(
-                (parts.store.held_bytes, parts.store.fragments.held_bytes),
-                parts.files.summary(), healing.chunk_dataset.digests.summary(mine),
+                (parts.core.store.held_bytes, parts.core.store.fragments.held_bytes),
+                parts.disk.files.summary(), healing.chunk_dataset.digests.summary(mine),
                 healing.fragment_dataset.digests.summary(seated), healing.garbage.summary(),
                 replica.register_dataset.digests.summary(mine), None if sums is None else sums.summary(),
                 healing.purge.summary(), parts.layer.upkeep.summary(), healing.coder.misplaced.summary(),
             )  # fmt: skip
-            save(database, parts.rows.sequence, FILE, summary)
+            save(database, parts.disk.rows.sequence, FILE, summary)
     except OSError as error:
         log.warning(
             "cannot write %s, so the next start reads the whole database: %s", database.with_name(FILE), error
@@ -82,22 +82,22 @@ def take(database: Path, sequence: int) -> Summary | None:
     return None if fields is None else Summary(*fields)
 
 
-def write_journal(parts: Assembly, database: Path) -> None:
+def write_journal(parts: Parts, database: Path) -> None:
     """Save the journal of a peer whose database is closed (JOURNAL-3). Blocks; a failure is only logged."""
-    journal = parts.backups.journal.summary()
-    if journal is None or parts.rows.dead or parts.running.damage:
+    journal = parts.layer.backups.journal.summary()
+    if journal is None or parts.disk.rows.dead or parts.state.damage:
         return
     try:
-        save(database, parts.rows.sequence, JOURNAL_FILE, journal)
+        save(database, parts.disk.rows.sequence, JOURNAL_FILE, journal)
     except OSError as error:
         path = database.with_name(JOURNAL_FILE)
         log.warning("cannot write %s, so backups may have to compare all keys: %s", path, error)
 
 
-def resume_journal(parts: Assembly, database: Path) -> None:
+def resume_journal(parts: Parts, database: Path) -> None:
     """Continue the saved journal, if SUMMARY-1 allows that. Call it before the first commit. Blocks."""
-    if fields := take_saved(database, parts.rows.sequence, JOURNAL_FILE):
-        parts.backups.journal.resume(SavedJournal(*fields))
+    if fields := take_saved(database, parts.disk.rows.sequence, JOURNAL_FILE):
+        parts.layer.backups.journal.resume(SavedJournal(*fields))
 
 
 def save(database: Path, sequence: int, name: str, content: object) -> None:
@@ -136,19 +136,19 @@ def restamp(original: Path, copy: Path) -> None:
                     path.write_bytes(_crc(body) + body)  # in place, which keeps its owner
 
 
-def resume(parts: Assembly, summary: Summary, *, chunks: bool) -> None:
+def resume(parts: Parts, summary: Summary, *, chunks: bool) -> None:
     """Give the parts what they had computed, before anything is committed. `chunks`: whether SUMMARY-2 allows that for
     chunks, too."""
-    parts.replica.register_dataset.digests.resume(summary.registers)
-    if summary.sums is not None and (sums := parts.accounts.counting.sums) is not None:
+    parts.core.replica.register_dataset.digests.resume(summary.registers)
+    if summary.sums is not None and (sums := parts.layer.accounts.counting.sums) is not None:
         sums.resume(summary.sums)
-    parts.healing.purge.resume(summary.purge)
+    parts.core.healing.purge.resume(summary.purge)
     parts.layer.upkeep.resume(summary.upkeep)
-    parts.healing.coder.misplaced.resume(summary.misplaced)
+    parts.core.healing.coder.misplaced.resume(summary.misplaced)
     if chunks:
-        parts.healing.chunk_dataset.digests.resume(summary.references)
-        parts.healing.fragment_dataset.digests.resume(summary.fragments)
-        parts.healing.garbage.resume(summary.garbage)
+        parts.core.healing.chunk_dataset.digests.resume(summary.references)
+        parts.core.healing.fragment_dataset.digests.resume(summary.fragments)
+        parts.core.healing.garbage.resume(summary.garbage)
 
 
 def _stamp(database: Path, sequence: int) -> tuple[object, ...]:

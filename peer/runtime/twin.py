@@ -16,8 +16,8 @@ from peer.base.machine import Shared, Standing, is_service
 from peer.health.status.local.vitals import READ_ONLY
 from peer.health.status.timeline.journal import ERROR
 from peer.health.status.verdict.peer_remedies import remedy_to_continue_alone
-from peer.runtime.assembly import Assembly
 from peer.runtime.cluster_file import note_cluster
+from peer.runtime.parts import Parts
 from peer.storage.datadir import DataDir
 from ring.members import Member
 
@@ -34,10 +34,10 @@ FAILED = frozenset({"failed", "not_mounted", "new"})
 class Twin:
     """Watches the other disk of a mirror, and tells it how this one is. It does nothing in any other ring."""
 
-    def __init__(self, parts: Assembly, directory: DataDir, shared: Shared) -> None:
+    def __init__(self, parts: Parts, directory: DataDir, shared: Shared) -> None:
         self._parts, self._directory = parts, directory
         self._board, self._slot = shared.board, shared.slot
-        self._mirror = parts.healing.mirror
+        self._mirror = parts.core.healing.mirror
         self._changed = asyncio.Event()
         parts.changes.on_readiness.append(self._changed.set)
         self.advice = ""
@@ -53,10 +53,10 @@ class Twin:
 
     async def _look(self) -> None:
         parts, twin = self._parts, self._mirror.twin
-        ails = parts.vitals.silent_s or READ_ONLY in parts.vitals.flags or parts.running.damage
+        ails = parts.disk.vitals.silent_s or READ_ONLY in parts.disk.vitals.flags or parts.state.damage
         is_mirror = twin is not None and bool(self._states(twin.id))
         whole = is_mirror and self._mirror.is_whole and not ails
-        parts.running.mirrors = whole if is_mirror else None
+        parts.state.mirrors = whole if is_mirror else None
         self._board.standing[self._slot] = Standing.WHOLE if whole else Standing.NEEDS_TWIN
         if twin is None:
             self.advice = ""
@@ -73,7 +73,7 @@ class Twin:
         states = self._states(twin)
         # "waiting" alone is not enough: a peer outside this supervisor may run on that disk.
         gone = states <= FAILED or twin in self._board.notice().absent
-        return bool(states) and (gone or twin in self._parts.running.forgetful)
+        return bool(states) and (gone or twin in self._parts.state.forgetful)
 
     def _states(self, member: str) -> set[str]:
         """What the supervisor says of the member's disk; nothing if that is not this machine's."""
@@ -88,15 +88,15 @@ class Twin:
             if await self._mirror.give_up(self._has_failed):
                 message = f"the disk of {twin.name} has failed; this one holds everything, and goes on alone"
                 log.error("%s", message)
-                parts.reporter.process("twin_given_up", message, ERROR)
+                parts.status.reporter.process("twin_given_up", message, ERROR)
         finally:
-            parts.book.changed.set()  # has the ring noted as it is
+            parts.connections.book.changed.set()  # has the ring noted as it is
 
     def _advise(self, twin: Member) -> None:
         parts = self._parts
-        me = parts.replica.epoch.member(parts.me)
+        me = parts.core.replica.epoch.member(parts.me)
         served = "member" in self._states(twin.id) or not self._board.notice().disks
-        missing = not (served or parts.cluster.is_living(twin.id)) or self._has_failed(twin.id)
+        missing = not (served or parts.status.cluster.is_living(twin.id)) or self._has_failed(twin.id)
         advice = ""
         if me is not None and me.zone == twin.zone and missing:
             otherwise = remedy_to_continue_alone(

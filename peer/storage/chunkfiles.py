@@ -103,6 +103,7 @@ class ChunkFiles:
         self,
         directory: Path,
         *,
+        may_sum: Callable[[], bool],
         options: ChunkOptions | None = None,
         fatal: Callable[[str], object] = end_process,
         monitor: DiskMonitor | None = None,
@@ -114,7 +115,7 @@ class ChunkFiles:
         unexpected error. It must end the process. It is not called for a failed creation or punch, nor for a seal or
         removal on a read-only disk.
         """
-        self.may_sum: Callable[[], bool] = lambda: False
+        self.may_sum = may_sum
         """Whether new records may have sums of their blocks, which need format level 7. Called from any thread."""
         self._options = options or ChunkOptions()
         self._fatal = fatal

@@ -121,6 +121,8 @@ class DiskMonitor:
         self._now = now
         self.place = place
         self.rhythm = Rhythm()
+        self.on_wanted: list[Callable[[], object]] = []
+        """Called by `wake`. Whoever can write to the disk listens, and spins it up."""
         self._lock = threading.Lock()
         self._running: dict[object, _Running] = {}
         self._watched: dict[object, float] = {}  # when each began
@@ -260,6 +262,11 @@ class DiskMonitor:
         return waited_s if waited_s >= SILENT_S and not self.may_sleep() else 0.0
 
     # --- idle ---
+
+    def wake(self) -> None:
+        """Ask for the disk to be spun up. Call it on the event loop."""
+        for listener in self.on_wanted:
+            listener()
 
     def may_sleep(self) -> bool:
         """Whether the disk is idle or waking. The event loop must not touch it then."""

@@ -60,12 +60,16 @@ class PageCache:
     """The `RowCache` of a real peer. Call its methods on the event loop."""
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, file: int | None = None, may_sleep: Callable[[], bool] = lambda: False
-    ) -> None:  # fmt: skip
+        self,
+        loop: asyncio.AbstractEventLoop,
+        file: int | None,
+        may_sleep: Callable[[], bool],
+        wake_disk: Callable[[], object],
+    ) -> None:
         """`file`: a descriptor of the database that stays open until after `close`."""
         self._cold = False
         self._may_sleep = may_sleep
-        self.wake_disk: Callable[[], object] = lambda: None
+        self.wake_disk = wake_disk
         self._busy_fetches, self._busy_since_s = 0, monotonic()
         self.impatient = False
         """Whether `impatiently` runs. The reader then calls `check` between the parts of a read."""
@@ -79,7 +83,7 @@ class PageCache:
         self._checked_s = self._missed_s = 0.0
         self._hits = 0
         self._file = file
-        self.clock: Callable[[], float] = monotonic
+        self.clock = monotonic
         """Times the reads on the loop."""
         self._fetch_clock = self.clock
         if file is not None and counts_cached_reads(file):

@@ -104,7 +104,7 @@ class SqliteRows:
         self._space.reusable_bytes = self._writer.unused_bytes
         self._padding = LogPadding(connections.written_files(path)[0], self._options.wal_soft_bytes)
         self._readahead = LogReadahead(connections.written_files(path)[0])
-        self.cache = PageCache(loop, self._writer.file, self._monitor.may_sleep)
+        self.cache = PageCache(loop, self._writer.file, self._monitor.may_sleep, self._monitor.wake)
         self._readers = Readers(path, self._options, self._failures.damaged, self.cache, self._monitor)
         self._readers.absent = connections.absent_tables(self.format)
         self.get, self.scan = self._readers.get, self._readers.scan

@@ -142,7 +142,7 @@ def test_a_late_hint_for_a_former_owner_is_redirected() -> None:
                 await asyncio.sleep(1)
             await cluster.until(lambda: not kept.total)
         assert page.call_count == 1, "ten hints should cause one scan"
-        with patch.object(kept, "on_written"):  # as if a check had passed it over
+        with patch.object(kept, "on_written", []):  # as if a check had passed it over
             kept.missed_chunk(other.id, reference, back)
             await asyncio.sleep(30)
         assert kept.total

@@ -28,7 +28,10 @@ _ALL, _ROWS = 0, 1
 
 
 class Bandwidth:
-    def __init__(self, env: Env) -> None:
+    def __init__(
+        self, env: Env, is_remote: Callable[[str], bool], booked_s: memoryview[float] | None
+    ) -> None:
+        """`booked_s` is the memory that the peers of a machine share; None for a peer on its own."""
         self._env = env
         self._fetching = asyncio.Lock()
         self._slowing_until_s = float("-inf")
@@ -36,8 +39,8 @@ class Bandwidth:
         """0: no limit."""
         self.waits = 0
         """Grows every LOOK_S while work waits for the limit, which is no stall."""
-        self.is_remote: Callable[[str], bool] = lambda member: False
-        self.booked_s: list[float] | memoryview[float] = [0.0, 0.0]
+        self.is_remote = is_remote
+        self.booked_s: list[float] | memoryview[float] = [0.0, 0.0] if booked_s is None else booked_s
         """Until when, by `env.now()`, the line is booked by all work, and by rows. Peers share it without a lock: if two
         write in the same microsecond, one transfer is not counted."""
 

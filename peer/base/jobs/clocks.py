@@ -64,7 +64,8 @@ class Clocks:
         self.known = True
         """False while a starting peer has not compared its clock."""
         self.setbacks = Setbacks(now)
-        self.read_anew: Callable[[], Awaitable[None]] | None = None
+        self.on_held_back: list[Callable[[], Awaitable[None]]] = []
+        """Awaited by `confirm` while the time is held back, to read the other clocks anew."""
 
     def begin(self, kept: Trusted | None, setbacks: Kept | None = None, *, rebooted: bool = False) -> None:
         """Be cautious from now on, beginning with what the last process has kept."""
@@ -111,8 +112,9 @@ class Clocks:
 
     async def confirm(self) -> None:
         """CLOCK-8. Raises Unavailable."""
-        if self.is_held_back and self.read_anew is not None:
-            await self.read_anew()
+        if self.is_held_back:
+            for listener in self.on_held_back:
+                await listener()
 
     async def stamp_us(self) -> int:
         """The date of a new version (CLOCK-6, CLOCK-8). Raises Unavailable."""

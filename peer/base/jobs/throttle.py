@@ -37,9 +37,7 @@ class Activity:
     """Tells whether clients keep a peer busy, from the number of requests that `count` returns. Calls are cheap: the
     count is read every SAMPLE_S."""
 
-    def __init__(
-        self, env: Env, count: Callable[[], int], disk_waits: Callable[[], bool] = lambda: False
-    ) -> None:
+    def __init__(self, env: Env, count: Callable[[], int], disk_waits: Callable[[], bool]) -> None:
         """Take the first sample. `count()` returns the number of requests so far."""
         self._disk_waits = disk_waits
         self._asked_s = float("-inf")
@@ -67,13 +65,19 @@ class Throttle:
     """One peer's limits on background work: bytes a second, and pauses while `busy()` is True (WORK-4)."""
 
     def __init__(
-        self, env: Env, bytes_per_s: float = BYTES_PER_S, busy: Callable[[], bool] = lambda: False
+        self,
+        env: Env,
+        bandwidth: Bandwidth,
+        *,
+        busy: Callable[[], bool],
+        disk_waits: Callable[[], bool],
+        bytes_per_s: float = BYTES_PER_S,
     ) -> None:
         self._env = env
         self.bytes_per_s = bytes_per_s
-        self.bandwidth = Bandwidth(env)
+        self.bandwidth = bandwidth
         self.busy = busy
-        self.disk_waits: Callable[[], bool] = lambda: False
+        self.disk_waits = disk_waits
         """Whether reads have lately waited as for a hard disk."""
         self._free_at_s = 0.0
 

@@ -128,7 +128,7 @@ class HttpServer(web.Server):
         """The number of connections."""
         self.outflows: set[Outflow] = set()
         """The sending sides of the open connections."""
-        self.on_closed: Callable[[], None] = lambda: None
+        self.on_closed: list[Callable[[], None]] = []
         self.in_use = asyncio.Event()
         """Set while there is a connection."""
         self.closes_connections = False
@@ -173,7 +173,8 @@ class HttpServer(web.Server):
         super().connection_lost(handler, exc)
         self.open -= 1
         self.budget.connections -= 1
-        self.on_closed()
+        for listener in self.on_closed:
+            listener()
         if not self.open:
             self._all_closed.set()
             self.in_use.clear()

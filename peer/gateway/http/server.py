@@ -387,7 +387,7 @@ class SharedSite(web.BaseSite):
 
     async def start(self) -> None:
         await super().start()
-        self._http.on_closed = self._port.recount
+        self._http.on_closed.append(self._port.recount)
         self._port.open(self._accepted, self._connections)
 
     async def stop(self) -> None:

@@ -71,11 +71,11 @@ class Metrics:
         """This peer's families, without polling other peers. The registry calls this for each page, and adds those
         about Python."""
         sources, view = self._sources, self._view
-        replica, running = sources.replica, sources.running
+        replica, state = sources.replica, sources.state
         yield from _identity(sources, view)
         yield from disk.of_space(sources)
         yield from clients.families(self._ports, self._events)
-        yield from cluster.families(replica, running.membership, view)
+        yield from cluster.families(replica, state.membership, view)
         yield from healing.families(replica, sources.chunks, sources.healing)
         yield from usage.families(self._accounts)
         yield counters(
@@ -84,14 +84,14 @@ class Metrics:
         )  # fmt: skip
         with suppress(Unavailable):
             snapshot = view.snapshot()
-            yield from backups.families(snapshot.backups, running.backups())
+            yield from backups.families(snapshot.backups, sources.backups())
             yield gauge(
                 "atoll_damaged_objects", "Objects of the whole cluster whose bytes no peer has any more.",
                 losses(snapshot)["objects"],
             )  # fmt: skip
         yield from disk.families(sources)
-        yield from network.families(self._peers, running.membership, sources.vitals.lag)
-        yield from tls.families(running.certificates)
+        yield from network.families(self._peers, state.membership, sources.vitals.lag)
+        yield from tls.families(state.certificates)
         yield from process.families()
 
 

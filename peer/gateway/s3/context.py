@@ -19,21 +19,12 @@ from peer.gateway.s3.xml import MAX_BYTES, Node, read
 from peer.identity.access.facts import AGE_KEY, AUTH_KEY, PAYLOAD_KEY, SIGNATURE_KEY, SIGNED_BY_HEADER
 from peer.identity.access.policy import COPY_SOURCE, LISTING_KEYS, REQUEST_TAG, TAG_KEYS, spelled
 from peer.identity.access.rules import owner_of
-from peer.objects.encryption.masters import missing_master
 from peer.objects.store import Objects
 from peer.objects.versions.locks import Lock
 from peer.services.notifications.targets import Targets
 
 REGION = "us-east-1"
 """The region of every bucket. Requests may be signed for any."""
-
-
-async def _always_healthy(check: str, maintenance: bool) -> int:
-    return 200
-
-
-async def _no_master(objects: Objects, bucket: str) -> None:
-    raise missing_master()
 
 
 @dataclass(slots=True, kw_only=True)
@@ -43,9 +34,9 @@ class S3Context(context.Context):
     targets: Targets
     domain: str = ""
     """The domain for virtual-hosted requests (BUCKET.DOMAIN); "" allows only path style."""
-    health: Callable[[str, bool], Awaitable[int]] = _always_healthy
+    health: Callable[[str, bool], Awaitable[int]]
     """The status for one of MinIO's health checks (`peer.gateway.api.operators.health.minio_status`)."""
-    encrypt: Callable[[Objects, str], Awaitable[None]] = _no_master
+    encrypt: Callable[[Objects, str], Awaitable[None]]
     """Switches a bucket's encryption on (`peer.gateway.api.operators.encryption.encrypt_bucket`)."""
     api_port: int = 0
     """The port of the HTTP API, for clients that meant it."""

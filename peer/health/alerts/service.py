@@ -66,6 +66,8 @@ class Alerts:
         receivers: Sequence[Receiver],
         board: Board | None,
         times: AlertTimes = TIMES,
+        *,
+        set_flags: Callable[[Iterable[tuple[str, bool]]], None],
     ) -> None:
         self._env, self._notes, self._cluster, self._journal = env, notes, cluster, journal
         self._sealer = sealer
@@ -76,12 +78,12 @@ class Alerts:
         self._member_count = 1
         self._repair_progress = Progress(stall_after_s=times.alert_after_s)
         self._polls = cluster.polls  # sends this peer's poll requests, and answers those of others
-        self._polls.on_watcher = self._on_watcher
+        self._polls.on_watcher.append(self._on_watcher)
         # Member id -> its boot number, because a restart may change a member's receivers.
         self._predecessors: dict[str, int | None] = {}
         self._working_predecessors: set[str] = set()  # those without a failed send
-        self.set_flags: Callable[[Iterable[tuple[str, bool]]], None] = lambda flags: None
-        """Raises or clears gossip flags. Start-up sets it."""
+        self.set_flags = set_flags
+        """Raises or clears gossip flags."""
         # Member id -> when its state was last known, and whether only from its flag.
         self._heard: dict[str, tuple[float, bool]] = {}
         self._watcher_seen_s = -math.inf

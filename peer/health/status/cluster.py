@@ -55,19 +55,22 @@ class ClusterView:
         members: Callable[[], Membership | None],
         info: Callable[[], Report],
         version: str,
+        *,
+        counters: Callable[[], Report],
+        widened_deny_buckets: Callable[[], list[str]],
     ) -> None:
         self._replica = replica
         self._gossip = members
         self._own_report = info
-        self.polls = ReportPoller(replica, info, self.is_living, self._check_links)
+        self.polls = ReportPoller(replica, info, counters, self.is_living, self._check_links)
         self._partitions = Partitions(replica.owners_of)  # counts the shares of the ring that are available
         self._ring = RingView()  # renders the ring for the API
         self._real_zones: RealZonesEpoch | None = None
         self._version = version
         self._started_s = time.monotonic()
         self._next_verdict_s = 0.0
-        self.widened_deny_buckets: Callable[[], list[str]] = list
-        """Set by the peer when it starts. Returns the buckets whose access policy has become stricter through an upgrade."""
+        self.widened_deny_buckets = widened_deny_buckets
+        """Returns the buckets whose access policy has become stricter through an upgrade."""
         replica.serve(messages.Info, self.polls.on_info, votes=False)  # answer the other peers' polls
 
     # --- members

@@ -44,6 +44,7 @@ class ReportPoller:
         self,
         replica: Replica,
         own_report: Callable[[], Report],
+        counters: Callable[[], Report],
         is_living: Callable[[str], bool],
         check_links: Callable[[], Awaitable[dict[str, float]]],
     ) -> None:
@@ -55,12 +56,12 @@ class ReportPoller:
         # Each member's last report, packed. The member sends the next one as a delta against it.
         self._bases: dict[str, bytes] = {}
         self._encoder = deltas.Encoder()
-        self.counters = own_report
-        """Builds this peer's request counters. The default builds the full report; start-up replaces it by a cheaper one."""
+        self.counters = counters
+        """Builds this peer's request counters, which is cheaper than the full report."""
         self.is_watcher = False
         """True while this peer watches the cluster for faults and has no alert to send. Its polls carry this flag, so the
         other peers know that someone is watching and that all is quiet, and can save their own polls (ALERT-7)."""
-        self.on_watcher: Callable[[str], None] = lambda member: None
+        self.on_watcher: list[Callable[[str], None]] = []
         """Called with the id of a member whose poll carries that flag."""
         self._last_poll_s = -1e9
         self._running_poll: asyncio.Future[None] | None = None
@@ -95,7 +96,8 @@ class ReportPoller:
             reply(InfoOk({"unreached": await self._check_links(), "stopping": self.is_stopping}))
 
         if message.watcher:
-            self.on_watcher(message.watcher)
+            for listener in self.on_watcher:
+                listener(message.watcher)
         if message.check_links:
             answer_later(self._replica.env, check, reply, "check of links")
         elif message.known:  # the sender wants a delta; this is the digest of the report that it has, if any

@@ -59,9 +59,10 @@ class Accounts:
     def __init__(
         self, replica: Replica, sealer: Sealer, hasher: Hasher, options: AccountOptions = AccountOptions(), *,
         carrier: MailTransport | None = None, hook: Hook | None = None,
-        lacks: Callable[[], MissingRows] = lambda: MissingRows(False, ()),
+        lacks: Callable[[], MissingRows], stamps: memoryview | None = None,
     ) -> None:  # fmt: skip
-        """`carrier` sends mails, and `hook` sends codes in another way, such as SMS; None if not configured."""
+        """`carrier` sends mails, and `hook` sends codes in another way, such as SMS; None if not configured.
+        `stamps`: see `RecordCache.stamps`."""
         env = replica.env
         self.public_url = options.public_url
         """Links in answers and mails begin with it."""
@@ -98,10 +99,12 @@ class Accounts:
         self.links = Links(env, self.tables, sealer, hasher, self.throttles)
         self.shares = Shares(env, self.tables, self.links, self.users, self.groups, self.tenants)
         self.counting = Counting(replica)
-        self.usage = Usage(replica, self.counting, lacks)
+        self.usage = Usage(
+            replica, self.counting, lacks, lambda accounts, tight: self.quotas.reserved(accounts, tight)
+        )
         buckets = Buckets(replica)
         self.reports = Reports(self.usage, self.tenants, self.users, buckets)
-        self.quotas = Quotas(replica, self.usage, self.tenants, self.users, buckets)
+        self.quotas: Quotas = Quotas(replica, self.usage, self.tenants, self.users, buckets)
         self.passes = Passes(env, sealer)
         self.credentials = Credentials(
             replica, self.tenants, self.users, self.keys, self.sessions, self.passes, self.policies, self.providers,
@@ -110,3 +113,7 @@ class Accounts:
         self.temporary = TemporaryKeys(
             replica, sealer, self.credentials, self.tenants, self.policies, self.providers, self.users
         )
+        for kind in (
+            self.tenants, self.users, self.providers, self.keys, self.sessions, self.links, self.policies, self.groups,
+        ):  # fmt: skip
+            kind.fresh.stamps = stamps

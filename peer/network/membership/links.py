@@ -132,7 +132,7 @@ class Links:
         probe: Callable[[str, float, Padded], Awaitable[ProbeResult]],
         send: Callable[[str, int | None], None],
         rng: Rng,
-        queue_s: Callable[[str], float] = lambda member: 0.0,
+        queue_s: Callable[[str], float],
     ) -> None:
         self._probe = probe
         self._send = send

@@ -127,7 +127,7 @@ class Membership:
         on_change: Callable[[MemberView], None],
         rng: Rng,
         config: Config | None = None,
-        on_superseded: Callable[[], None] = lambda: None,
+        on_superseded: Callable[[], None],
         book: AddressBook | None = None,
     ) -> None:
         """Prepare gossip for the peer with the record `me`. Nothing is bound or sent until `start`."""
@@ -153,9 +153,9 @@ class Membership:
 
     def _new_swim(self, me: Record) -> Swim:
         """Make a gossip state machine for `me` that knows no other member, and whose clock starts now."""
-        swim = Swim(me, self._cluster_id, self._config, self._rng, time.monotonic())
-        swim.queue_s = self._book.round_trips.queue_s
-        return swim
+        return Swim(
+            me, self._cluster_id, self._config, self._rng, time.monotonic(), self._book.round_trips.queue_s
+        )
 
     def use_keys(self, keys: Sequence[bytes]) -> None:
         """Replace `Transport.keys`."""

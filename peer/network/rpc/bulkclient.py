@@ -175,7 +175,7 @@ class BulkClient:
     def __init__(
         self, hello: Callable[[], Hello], keys: Keys, address_of: Callable[[str], tuple[str, int] | None], *,
         threads: int = THREADS, per_member: int = PER_MEMBER, chunk_bytes: int = DEFAULT_CHUNK_BYTES,
-        stats: Stats | None = None, siblings: Siblings | None = None,
+        is_far: Callable[[str], bool], stats: Stats | None = None, siblings: Siblings | None = None,
     ) -> None:  # fmt: skip
         """`hello()` returns this peer's hello. Threads and connections are made on demand."""
         self.stats = stats or Stats()
@@ -204,8 +204,8 @@ class BulkClient:
         self._checked = 0.0
         self._closing = False
         self._lines: dict[str, Line] = {}  # by host
-        self.on_progress: Callable[[str], None] = lambda member_id: None
-        self.is_far: Callable[[str], bool] = lambda member_id: False
+        self.on_progress: list[Callable[[str], None]] = []
+        self.is_far = is_far
 
     # -- on the loop
 
@@ -440,7 +440,8 @@ class BulkClient:
         """Extend the deadlines of the transfers that wait for these members (BULK-4), and call `on_progress` (BULK-3)."""
         for route in routes:
             self._extend_waiting(route, now)
-            self.on_progress(route.id)
+            for listener in self.on_progress:
+                listener(route.id)
 
     def _extend_waiting(self, route: Route, now: float) -> None:
         """Extend the deadlines of the transfers that wait for this route's member. Call it when bytes have moved to or

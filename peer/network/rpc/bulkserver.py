@@ -53,13 +53,19 @@ class BulkServer:
     """
 
     def __init__(
-        self, handler: Handler, buffers: BufferPool, *, stats: Stats | None = None, lend: Lender | None = None
+        self,
+        handler: Handler,
+        buffers: BufferPool,
+        *,
+        is_far: Callable[[str], bool],
+        stats: Stats | None = None,
+        lend: Lender | None = None,
     ) -> None:
         """`buffers` lends the memory for received payloads. The pools for sealing and decrypting are this server's own."""
         self.stats = stats or Stats()
         self.seals = BufferPool(SEALS, name="seal", chunk_bytes=buffers.chunk_bytes)
         self._far_seals = BufferPool(FAR_SEALS, name="far seal", chunk_bytes=buffers.chunk_bytes)
-        self.is_far: Callable[[str], bool] = lambda member_id: False
+        self.is_far = is_far
         self._opened = BufferPool(OPENED, name="opened", chunk_bytes=buffers.chunk_bytes)
         self._handler = handler
         self._lend = lend

@@ -112,7 +112,8 @@ class Policy(NamedTuple):
 
 class BucketKeys:
     def __init__(
-        self, replica: Replica, chunks: Chunks, pool: BufferPool, garbage: GarbageSink | None, masters: Masters
+        self, replica: Replica, chunks: Chunks, pool: BufferPool, garbage: GarbageSink | None, masters: Masters,
+        find_obstacle: Callable[[str], Awaitable[str]],
     ) -> None:  # fmt: skip
         self.masters = masters
         self.lacking = b""
@@ -122,8 +123,7 @@ class BucketKeys:
         """`backfill.checked_mark`, which upkeep sets; "" while plain versions may be left."""
         self.founding = False
         """Whether the cluster was created with master keys, so that its first policy encrypts new buckets."""
-        self.find_obstacle: Callable[[str], Awaitable[str]] | None = None
-        """Says why new buckets cannot be encrypted under this master key (in hex) unasked, or "". A peer sets it."""
+        self._find_obstacle = find_obstacle
         self._obstacle = ""
         self._has_policy = False
         self._replica = replica
@@ -132,7 +132,7 @@ class BucketKeys:
         self._pool = pool
         self._garbage = garbage
         self._opened: OrderedDict[KeyId, BucketCipher] = OrderedDict()
-        self.on_checked: Callable[[], None] = lambda: None
+        self.on_checked: list[Callable[[], None]] = []
         """Called whenever this peer has found that it has the master key that the cluster uses."""
         self._kept: list[tuple[KeyId, BucketCipher]] = []
         self._reloaded_s = replica.env.now() - RELOAD_EVERY_S
@@ -238,9 +238,9 @@ class BucketKeys:
         if policy is not None:
             return policy
         if not self.founding:
-            if not self.masters.fingerprints or self.find_obstacle is None:
+            if not self.masters.fingerprints:
                 return None
-            self._obstacle = await self.find_obstacle(self.masters.fingerprints[0].hex())
+            self._obstacle = await self._find_obstacle(self.masters.fingerprints[0].hex())
             if self._obstacle:
                 return None
             log.info("all peers have the master key, so new buckets are encrypted")
@@ -261,7 +261,8 @@ class BucketKeys:
         with suppress(MissingMaster):
             await self._require_master(policy.master)
             self.lacking = b""
-            self.on_checked()
+            for listener in self.on_checked:
+                listener()
 
     async def set_policy(self, new_buckets: bool) -> Policy:
         """Set whether new buckets are encrypted. This implies `set_up`."""

@@ -83,7 +83,7 @@ class Masters:
         self._source = source
         self.every_s = every_s
         self.problem = problem
-        self.on_reload: Callable[[], None] = lambda: None
+        self.on_reload: list[Callable[[], None]] = []
         self._set_keys(keys)
 
     def _set_keys(self, keys: Sequence[bytes]) -> None:
@@ -101,7 +101,8 @@ class Masters:
         except AtollError as error:
             self.problem = str(error)
             raise
-        self.on_reload()
+        for listener in self.on_reload:
+            listener()
 
     @property
     def fingerprints(self) -> list[bytes]:

@@ -33,6 +33,7 @@ from typing import Any, Final
 import msgpack
 
 from atoll.errors import Corrupt, Invalid
+from peer.base.jobs.setbacks import Setbacks
 from peer.objects import fields
 from peer.objects.heads import Head
 from peer.objects.names import MAX_KEY_BYTES
@@ -103,12 +104,18 @@ class Lifecycle:
     """The rules of one bucket. `source` records their original form, so that S3 returns them as it got them
     (`peer.gateway.s3.subresources.lifecycle`). Tests shorten `day_s`."""
 
-    def __init__(self, rules: Sequence[Rule], source: str = "", day_s: float = DAY_S) -> None:
+    def __init__(
+        self, rules: Sequence[Rule], source: str = "", day_s: float = DAY_S, setbacks: Setbacks | None = None
+    ) -> None:
+        """With `setbacks`, ages are corrected for the times that the clock was set back (CLOCK-7)."""
         self.rules = tuple(rules)
         self.source = source
         self._day_us = max(1, round(day_s * 1e6))
-        self.corrected_us: Callable[[int], int] = lambda date_us: date_us
-        """Maps a timestamp to the time from which its age counts (CLOCK-7)."""
+        self._setbacks = setbacks
+
+    def corrected_us(self, date_us: int) -> int:
+        """The time from which the age of a timestamp counts."""
+        return date_us if self._setbacks is None else self._setbacks.corrected_us(date_us)
 
     # --- serialization
 

@@ -370,8 +370,8 @@ class Upkeep(PassWorker):
         if bucket.key_number:
             self._encrypted.add(bucket.id)
         content = None if bucket.is_closed else await self._objects.settings.of(bucket, SETTING)
-        rules = Lifecycle(()) if content is None else Lifecycle.decode(content, self._day_s)
-        rules.corrected_us = self.env.clocks.setbacks.corrected_us
+        stored = Lifecycle(()) if content is None else Lifecycle.decode(content)
+        rules = Lifecycle(stored.rules, stored.source, self._day_s, self.env.clocks.setbacks)
         visit, mark = ExaminedBucket(bucket, rules), self._mark_of(bucket, content)
         last, heads = self._visited.get(bucket.id), self._take_changed(bucket.id)
         self._changed[bucket.id] = Changed(visit.tables, set())

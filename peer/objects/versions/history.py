@@ -124,7 +124,7 @@ class History:
         """The row key of the head."""
         self.head_ballot = NONE
         """The ballot of the head when `current` last read it."""
-        self.before_removing_current: Callable[[Head], Awaitable[None]] | None = None
+        self.before_removing_current: list[Callable[[Head], Awaitable[None]]] = []
         """Called by `remove`, perhaps repeatedly, with the current version or a delete marker that may be current."""
 
     @property
@@ -424,8 +424,8 @@ class History:
 
     async def _remove_current(self, expected: bytes | None, gone: Head, since: bytes | None = None) -> bool:
         """Remove the current version (VERSION-5). Return False if the head has changed, as `_replace` does."""
-        if self.before_removing_current is not None:
-            await self.before_removing_current(gone)
+        for listener in self.before_removing_current:
+            await listener(gone)
         mark = Unsettled(self._registers.clock.next(), gone.place, gone.is_null)
         if not await self._replace(expected, Assign(mark.encode()), since):
             return False

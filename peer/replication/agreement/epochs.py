@@ -155,7 +155,7 @@ class Epochs:
         send: Send,
         holds_rows: Callable[[], bool],
         installed: Callable[[Epoch], None],
-        raised: Callable[[], None] = lambda: None,
+        raised: Callable[[], None],
     ) -> None:
         """Load the current epoch and this peer's vote from the database. `holds_rows()` says whether this peer holds
         rows, or has purged some. `installed(epoch)` is called when a newer epoch is durable and in force, but not for

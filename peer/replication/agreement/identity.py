@@ -266,7 +266,7 @@ class Identity:
         """Members whose last report of a start came from an old copy of their data."""
         self._members: frozenset[str] = frozenset()
         self._evidence: list[Boot] = []  # what a starting member knew of this peer, and this peer does not
-        self.on_old_copy: Callable[[str], None] = lambda member: None
+        self.on_old_copy: list[Callable[[str], None]] = []
         self._reported: dict[str, int] = {}
         """Member that has answered since this start -> the last commit sequence reported to it."""
 
@@ -395,7 +395,8 @@ class Identity:
         if self.seen.shows_old_copy(sender, message):
             if sender not in self.old_copies:
                 self.old_copies.add(sender)
-                self.on_old_copy(sender)
+                for listener in self.on_old_copy:
+                    listener(sender)
             return reply(Items(known_before))
         self.old_copies.discard(sender)
         is_new_start = message.lineage[-1] not in self.seen.starts.get(sender, {})

@@ -19,7 +19,7 @@ from collections.abc import Callable, Collection, Sequence
 from functools import partial
 
 from atoll.errors import AtollError, Corrupt, Unavailable
-from peer.base.buffers import Buffer, BufferPool, Lease
+from peer.base.buffers import BufferPool, Lease
 from peer.base.lanes import Lane
 from peer.base.memory import PLENTY, Budget
 from peer.replication import messages
@@ -42,7 +42,6 @@ from peer.replication.fragments.search import part_of
 from peer.replication.fragments.seating import Seating
 from peer.replication.messages import ACK, Ack
 from peer.replication.selection import SILENT_S
-from peer.storage.records import Extent
 from ring.code import LEAST_BYTES
 from ring.levels import CODES_LEVEL
 
@@ -57,12 +56,11 @@ class Chunks:
 
     def __init__(
         self, env: Env, ring: ChunkRing, store: ChunkStore, bulk: Bulk, pool: BufferPool, replica_pool: BufferPool,
-        siblings: Callable[[], Collection[str]] = tuple, *, work: Work = here, budget: Budget = PLENTY,
+        siblings: Callable[[], Collection[str]], *, work: Work = here, budget: Budget = PLENTY,
     ) -> None:  # fmt: skip
         """`pool` has the buffers for client requests, `replica_pool` those for receiving replicas. `work` runs the
         erasure coding."""
-        self._shared = Shared(env, ring, store, bulk, pool.chunk_bytes, work, budget)
-        self._shared.siblings = siblings
+        self._shared = Shared(env, ring, store, bulk, siblings, pool.chunk_bytes, work, budget)
         self._env = env
         self._me = ring.me
         self._ring = ring
@@ -72,18 +70,18 @@ class Chunks:
         self.store = store
         """The chunks that this peer itself holds."""
         self.hints = store.hints
-        self.hints.on_chunk_delivered = self._drop_delivered
+        self.hints.on_chunk_delivered.append(self._drop_delivered)
         self.spread = self._shared.spread
         self.counts = self._shared.counts
         self.owners_of, self.fallbacks_of = self._shared.owners_of, self._shared.fallbacks_of
-        self.on_bad_copy: Callable[[bytes, str], None] = lambda name, source: None
+        self.on_bad_copy: list[Callable[[bytes, str], None]] = []
         """Called with (chunk name, member that has it) when this peer's own copy turns out to be missing or damaged."""
-        self.on_bad_fragment: Callable[[bytes, str], None] = lambda name, source: None
+        self.on_bad_fragment: list[Callable[[bytes, str], None]] = []
         """Like `on_bad_copy`, for this peer's fragment. The member is another holder, which has its own fragment."""
-        self.on_spare_copy: Callable[[bytes], None] = lambda key: None
+        self.on_spare_copy: list[Callable[[bytes], None]] = []
         """Called with the key of a chunk kept for an owner. The copy may be deleted once all owners have it (SPREAD-2)."""
-        self.peek: Callable[[Extent, bytes, Buffer, range | None], bool] = lambda *_: False
-        """Reads and verifies a small copy, or a small range of one, if that needs no disk. Returns whether it did."""
+        self.on_put_progress = self._shared.on_put_progress
+        """Called every few seconds by a slow put that is still making progress."""
         self.fragments = Fragments(self._shared, pool.chunk_bytes, self._repair)
         self._repairing: set[tuple[str, bytes]] = set()
         ring.serve(messages.AddRef, store.on_add_ref)
@@ -112,10 +110,6 @@ class Chunks:
         Raises Unavailable or Full. Copies that were already made are then garbage, and are collected later.
         """
         return await self.write(lease, attempt, back, None)
-
-    def report_progress(self, to: Callable[[], None]) -> None:
-        """Set the callback that a slow put calls every few seconds while it makes progress."""
-        self._shared.on_put_progress = to
 
     def window(self, attempt: bytes, back: bytes) -> Window:
         """Open a window for storing several chunks with this reference, which become durable together."""
@@ -184,7 +178,7 @@ class Chunks:
         """Wait for the disks of these chunks to spin up, so that the put needs no fallback or hint (SPIN-1)."""
         if self._spin_ups.idle:
             members = dict.fromkeys(member for name in names for member in self._members_for(name))
-            await self._spin_ups.wake(members, self._shared.on_put_progress)
+            await self._spin_ups.wake(members, self._shared.note_put_progress)
 
     def _members_for(self, name: bytes) -> list[str]:
         """The chunk's owners and holders, its fallbacks if they may be needed, and this peer, which checks its own rows."""
@@ -268,7 +262,7 @@ class Chunks:
             return None
         with lease:
             lease.select(length)
-            return lease.hand_on() if self.peek(extent, name, lease.buffer, part) else None
+            return lease.hand_on() if self.store.peek(extent, name, lease.buffer, part) else None
 
     async def load(self, name: bytes, length: int = 0) -> bytes:
         """Return a copy of a chunk's verified bytes, for manifests."""
@@ -355,13 +349,15 @@ class Chunks:
     def _repair_local(self, name: bytes, source: str) -> None:
         seating = None if self._ring.epoch.seats is None else Seating(self._shared, name)
         if seating is None or self._me in self.owners_of(name):
-            self.on_bad_copy(name, source)
+            for listener in self.on_bad_copy:
+                listener(name, source)
         if seating is None or seating.own is None or source not in seating.row.values():
             return
 
         def repair() -> None:
             if seating.lacks_own():
-                self.on_bad_fragment(name, source)
+                for listener in self.on_bad_fragment:
+                    listener(name, source)
             else:
                 self.fragments.doubt(name)
 
@@ -378,4 +374,5 @@ class Chunks:
         if self._shared.quorum(name).replaces(target, self._me):
             self.store.drop_delivered(reference)
         else:
-            self.on_spare_copy(reference[:NAME_END])
+            for listener in self.on_spare_copy:
+                listener(reference[:NAME_END])

@@ -47,14 +47,15 @@ class Damage:
 
     def _change_state(self, name: bytes, state: int, extent: Extent, done: Ended) -> None:
         key = self._index.key_of(name)
-        self._index.before_change(key)
+        for listener in self._index.before_change:
+            listener(key)
         # Puts must wait until this is durable, or they would count damaged bytes as a copy (CHUNK-2).
         self._index.lock(name)
 
         def committed(error: AtollError | None) -> None:
             if error is None:
                 self._index.damaged += 1 if state == QUARANTINED else -1
-            self._index.on_change(key)
+            self._index.note_change(key)
             self._index.unlock(name)
             done(error)
 
@@ -70,8 +71,9 @@ class Damage:
                 return done()
             with contextlib.suppress(Corrupt, Unavailable):
                 if not self._index.is_locked(name) and self._index.find(name) == extent:
-                    self._index.before_change(key)
-                    writes = [*self._index.beside_chunk(new), self._row(key, LIVE, new)]
+                    for listener in self._index.before_change:
+                        listener(key)
+                    writes = [*self._index.writes_beside(new), self._row(key, LIVE, new)]
                     self._index.lock(name, extent)
                     return self._rows.commit(writes, partial(committed, new))
             self._disk.abandon(new)
@@ -101,11 +103,12 @@ class Damage:
 
         def committed(error: AtollError | None) -> None:
             self._index.changes += 1
-            self._index.on_write(self._index.tables.chunks, key)
+            for listener in self._index.on_write:
+                listener(self._index.tables.chunks, key)
             self._index.held_bytes += extent.length if error is None else 0
             if error is None and state == LOST:
                 self._index.damaged -= 1
-                self._index.on_change(key)
+                self._index.note_change(key)
             done(True if error is None else error)
             self._index.unlock(name)
 

@@ -48,6 +48,13 @@ class Disk(Protocol):
     ) -> None:
         """Like `read`, but a fragment's bytes need not be checked."""
 
+    def peek(self, extent: Extent, name: bytes, buffer: Buffer, wanted: range | None) -> bool:
+        """Read and verify a small copy, or a small range of one, if that needs no disk. Return whether it did."""
+
+    @property
+    def is_cold(self) -> bool:
+        """Whether large reads miss the page cache at present."""
+
     def named(self, extent: Extent) -> None:
         """Note that the row that names the extent is durable."""
 
@@ -65,16 +72,16 @@ class ChunkIndex:
         self.tables = tables
         self.name_end = tables.name_end
         """A reference's key is the chunk's key, of this length, followed by the attempt."""
-        self.on_change: Callable[[bytes], None] = lambda key: None
+        self.on_change: list[Callable[[bytes], None]] = []
         """Called with a chunk's key when the chunk is stored again or quarantined, or when references to it are
         deleted and `before_drop` is not called. `Damage.lost` and `found_again` do not call it."""
-        self.on_write: Callable[[str, bytes], None] = lambda table, key: None
+        self.on_write: list[Callable[[str, bytes], None]] = []
         """Called after a commit with a row whose status as garbage may have changed: a reference that was written, or a
         chunk that lost a reference, was adopted or was deleted."""
-        self.before_change: Callable[[bytes], None] = lambda key: None
+        self.before_change: list[Callable[[bytes], None]] = []
         """Called with a chunk's key before a commit is queued that replaces or deletes its row. May raise like `find`."""
-        self.beside_chunk: Callable[[Extent], list[Write]] = lambda extent: []
-        """Returns further writes for the commit of a row that names this new extent. May raise like `find`."""
+        self.beside_chunk: list[Callable[[Extent], list[Write]]] = []
+        """Each returns further writes for the commit of a row that names this new extent. May raise like `find`."""
         self.is_gone: Callable[[Extent], bool] | None = None
         """Whether an extent's bytes are known to be missing, so that its chunk is lost. If None, the rows alone decide."""
         self.damaged = 0
@@ -90,6 +97,13 @@ class ChunkIndex:
         """Callbacks that wait for the commit of a chunk's row, by chunk name."""
         self._releasing: dict[bytes, Extent] = {}
         """The extent to release after that commit, by chunk name."""
+
+    def note_change(self, key: bytes) -> None:
+        for listener in self.on_change:
+            listener(key)
+
+    def writes_beside(self, extent: Extent) -> list[Write]:
+        return [write for source in self.beside_chunk for write in source(extent)]
 
     def find(self, name: bytes) -> Extent | None:
         """The extent that a chunk's durable row names; None if this peer does not hold the chunk, its row fails its

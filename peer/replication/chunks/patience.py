@@ -36,8 +36,8 @@ class Load:
         heard: LastHeard,
         is_healthy: Callable[[str], bool],
         senders: int,
-        is_local: Callable[[str], bool] = lambda member: False,
-        is_far: Callable[[str], bool] = lambda member: False,
+        is_local: Callable[[str], bool],
+        is_far: Callable[[str], bool],
         max_lingering: int = MAX_LINGERING,
     ) -> None:
         """`senders` is the number of peers on this machine. Each gets a similar share of the clients, and so of a receiver's

@@ -104,7 +104,7 @@ class Put:
         if self._held_back:
             timers.append(shared.env.call_later(FALLBACK_S, lambda: self._decide_own_copy(wanted=True)))
         watch = Watchdog(
-            shared.heard, lambda: self._pending, self._missing_slots, self._give_up, shared.on_put_progress
+            shared.heard, lambda: self._pending, self._missing_slots, self._give_up, shared.note_put_progress
         )
         try:
             if await self._future:

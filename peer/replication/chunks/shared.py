@@ -6,18 +6,17 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Protocol
 
-from atoll.base.etag import DEFAULT_CHUNK_BYTES
 from atoll.errors import AtollError, Corrupt, Full, NotFound, ReadOnly, Refused, Unavailable
 from peer.base.buffers import Buffer, BufferPool
 from peer.base.lanes import Lane
-from peer.base.memory import PLENTY, Budget
+from peer.base.memory import Budget
 from peer.replication import messages
 from peer.replication.chunks.headers import Header
 from peer.replication.chunks.ownwrites import OwnWrites
 from peer.replication.chunks.patience import MAX_LINGERING, Load
 from peer.replication.chunks.spread import Spread
 from peer.replication.chunks.store import ChunkStore, OtherEpoch
-from peer.replication.env import Cancellable, Cluster, Done, Env, Work, here
+from peer.replication.env import Cancellable, Cluster, Done, Env, Work
 from peer.replication.fragments.memory import parity_buffer_bytes
 from peer.replication.messages import BUSY, IS_FULL, OK, READ_ONLY, WORDS, Handler, M, R, Stale, refusal_in
 from peer.replication.record import Array
@@ -71,8 +70,8 @@ class Bulk(Protocol):
     """Transfers of chunk bytes, each on a connection and in a thread of its own
     (`peer.network.rpc.bulkclient.BulkClient`)."""
 
-    on_progress: Callable[[str], None]
-    """Called with a member's id several times a second while bytes move to or from it. `Shared` sets it."""
+    on_progress: list[Callable[[str], None]]
+    """Called with a member's id several times a second while bytes move to or from it."""
 
     def call(
         self, member_id: str, header: Header, payload: memoryview | None,
@@ -96,11 +95,11 @@ class Shared:
         ring: ChunkRing,
         store: ChunkStore,
         bulk: Bulk,
-        chunk_bytes: int = DEFAULT_CHUNK_BYTES,
-        work: Work = here,
-        budget: Budget = PLENTY,
+        siblings: Callable[[], Collection[str]],
+        chunk_bytes: int,
+        work: Work,
+        budget: Budget,
     ) -> None:
-        """Also sets `bulk.on_progress`, so that moving bytes count as a member's progress."""
         self.env = env
         self.me = ring.me
         self.ring = ring
@@ -108,8 +107,8 @@ class Shared:
         self.bulk = bulk
         self.heard = LastHeard(env)
         """When each member last made progress: it completed a put or a get, or bytes of a transfer moved."""
-        bulk.on_progress = self.heard.note
-        self.on_put_progress: Callable[[], None] = lambda: None
+        bulk.on_progress.append(self.heard.note)
+        self.on_put_progress: list[Callable[[], None]] = []
         """Called every few seconds by a slow put that is still making progress."""
         self.stragglers = Lateness(env)
         """Owners that were silent until a put ended. For a while, puts use fallbacks or cancel transfers to them sooner."""
@@ -128,16 +127,23 @@ class Shared:
         """Used by reads. Puts have a pool of their own, so that reads never wait for them."""
         # One extra buffer is the reserve for users who have none (TURN-2).
         self.encoding_pool = BufferPool(bound + 1, name="encoding", chunk_bytes=size)
-        self.siblings: Callable[[], Collection[str]] = tuple
+        self.siblings = siblings
         """The ids of the peers that run under the same `atoll serve`."""
         self.asked_bytes: Counter[str] = Counter()
         """Bytes in unanswered messages, by member: READ_RANGE for a sibling, STORE_CHUNK for a far member."""
-        self.spread = Spread(lambda member: member in (self.me, *self.siblings()) and ring.is_prompt(member))
+        self.spread = Spread(
+            lambda member: member in (self.me, *self.siblings()) and ring.is_prompt(member),
+            store.is_disk_cold,
+        )
         self.counts = {
             "puts": 0, "gets": 0, "hedges": 0, "corrupt": 0, "missed": 0, "remote_gets": 0, "fallbacks": 0,
             "read_repairs": 0, "sibling_gets": 0, "coded_puts": 0, "puts_as_copies": 0, "remote_fragments": 0,
             "sibling_fragments": 0, "decoded": 0, "searches": 0, "confirmed": 0, "unconfirmed": 0,
         }  # fmt: skip
+
+    def note_put_progress(self) -> None:
+        for listener in self.on_put_progress:
+            listener()
 
     def send(self, member: str, message: tuple[Any, ...], deadline_s: float, done: Done) -> None:
         """Like `Cluster.send`, but send the message once more if it fails and this process was paused meanwhile."""

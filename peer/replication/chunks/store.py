@@ -121,13 +121,14 @@ class ChunkStore(ChunkIndex):
         self.hints = hints
         self.name_of = disk.name_of
         """`name_of(buffer, length, done)` computes the name of a payload without blocking the loop."""
-        self.on_reference: Callable[[bytes], None] = lambda key: None
+        self.peek = disk.peek
+        self.on_reference: list[Callable[[bytes], None]] = []
         """Called with the key of each new reference row (chunk key + attempt), once it is durable."""
-        self.on_touch: Callable[[bytes, bool], None] = lambda key, gained: None
+        self.on_touch: list[Callable[[bytes, bool], None]] = []
         """Called with (chunk key, whether it gained a reference) after a commit that wrote or dropped references."""
-        self.before_drop: Callable[[bytes], Callable[[], None]] = self._change_notifier
-        """Called with the key of a reference that counts as a copy (`references`) before its deletion is queued. Returns
-        the function to call once the deletion is durable."""
+        self.before_drop: list[Callable[[bytes], Callable[[], None]]] = []
+        """Called with the key of a reference that counts as a copy (`references`) before its deletion is queued. Each
+        returns the function to call once the deletion is durable."""
         self.damage = Damage(self, rows, disk)
         self._env = env
         self._disk = disk
@@ -297,8 +298,9 @@ class ChunkStore(ChunkIndex):
         try:
             (state, old_extent), is_new = self.state_of(name), self._is_new(key + attempt)
             if state not in (0, LIVE):
-                self.before_change(key)
-            writes: list[Any] = [] if state == LIVE else self.beside_chunk(extent)
+                for listener in self.before_change:
+                    listener(key)
+            writes: list[Any] = [] if state == LIVE else self.writes_beside(extent)
         except (Corrupt, Unavailable) as error:
             refused = error
         if refused is not None:
@@ -316,7 +318,7 @@ class ChunkStore(ChunkIndex):
                     self.held_bytes += extent.length
                     if state:
                         self.damaged -= 1
-                        self.on_change(key)
+                        self.note_change(key)
                     if state == QUARANTINED and old_extent is not None:
                         self._release(old_extent)
                 else:
@@ -428,7 +430,7 @@ class ChunkStore(ChunkIndex):
         def committed(error: AtollError | None) -> None:
             self.changes += 1
             for key in revived:  # it seemed to exist, but was deleted first
-                self.on_change(key[: self.name_end])
+                self.note_change(key[: self.name_end])
             for key, is_new in references.items():
                 chunk = key[: self.name_end]
                 self._pending[chunk] -= 1
@@ -437,10 +439,13 @@ class ChunkStore(ChunkIndex):
                 if is_new:
                     self._referring.discard(key)
                     if error is None:
-                        self.on_reference(key)
+                        for on_reference in self.on_reference:
+                            on_reference(key)
                 if error is None:
-                    self.on_touch(chunk, is_new)
-                    self.on_write(self.tables.refs, key)
+                    for on_touch in self.on_touch:
+                        on_touch(chunk, is_new)
+                    for on_write in self.on_write:
+                        on_write(self.tables.refs, key)
             done(error)
 
         rows: list[Write] = [(self.tables.refs, key, encode_reference(key, backs[key])) for key in references]
@@ -704,8 +709,10 @@ class ChunkStore(ChunkIndex):
                 for key in existing:
                     on_dropped[key]()
                 for chunk in dict.fromkeys(key[: self.name_end] for key in existing):
-                    self.on_touch(chunk, False)
-                    self.on_write(self.tables.chunks, chunk)
+                    for on_touch in self.on_touch:
+                        on_touch(chunk, False)
+                    for on_write in self.on_write:
+                        on_write(self.tables.chunks, chunk)
             for resume in [resume for key in existing for resume in self._dropping.pop(key, ())]:
                 resume()
             done(error)
@@ -715,13 +722,21 @@ class ChunkStore(ChunkIndex):
             self._dropping.setdefault(key, [])
         return None
 
+    def is_disk_cold(self) -> bool:
+        return self._disk.is_cold
+
     def _prepare_drop(self, key: bytes, row: bytes) -> Callable[[], None]:
         """Return the function to call once the deletion of this reference, which is about to be queued, is durable."""
         counts = _back(key, row) is not None and self.find(key[2 : self.name_end]) is not None
-        return self.before_drop(key) if counts and key not in self._dropping else self._change_notifier(key)
+        if not counts or key in self._dropping:
+            return partial(self.note_change, key[: self.name_end])
+        callbacks = [listener(key) for listener in self.before_drop]
 
-    def _change_notifier(self, key: bytes) -> Callable[[], None]:
-        return lambda: self.on_change(key[: self.name_end])
+        def dropped() -> None:
+            for callback in callbacks:
+                callback()
+
+        return dropped
 
     def remove(
         self, chunk: bytes, done: Callable[[int | None], None], references: Sequence[bytes] | None = None
@@ -768,7 +783,8 @@ class ChunkStore(ChunkIndex):
     ) -> None:  # fmt: skip
         """Commit `writes`, which must delete the chunk's row, then release the extent. See `remove` for `done`."""
         name = chunk[2:]
-        self.before_change(chunk)
+        for listener in self.before_change:
+            listener(chunk)
         self.lock(name, extent)
 
         def committed(error: AtollError | None) -> None:
@@ -777,11 +793,12 @@ class ChunkStore(ChunkIndex):
                 self.damaged -= state in (QUARANTINED, LOST)
                 self.counts["removed"] += 1
                 self.counts["removed_bytes"] += freed
-                self.on_write(self.tables.chunks, chunk)
+                for on_write in self.on_write:
+                    on_write(self.tables.chunks, chunk)
                 if extent is not None and freed:
                     self._release(extent)
                 if len(writes) > 1:  # references were deleted with it
-                    self.on_change(chunk)
+                    self.note_change(chunk)
             self.unlock(name)
             done(freed if error is None else None)
 

@@ -129,16 +129,24 @@ class Copies:
     """Copying on one peer: answers the comparisons of other peers, and pulls from them. In its methods, `number`
     identifies a dataset, and `tag` is that of the epoch in which a pull began."""
 
-    def __init__(self, env: Env, ring: Ring, send: Send, throttle: Throttle, rows: RowStore) -> None:
+    def __init__(
+        self,
+        env: Env,
+        ring: Ring,
+        send: Send,
+        throttle: Throttle,
+        rows: RowStore,
+        is_far: Callable[[str], bool],
+    ) -> None:
         self._env = env
         self._rows = rows
         self._ring = ring
         self._send = send
         self._datasets: dict[int, Dataset] = {}
         self._throttle = throttle
-        self.is_far: Callable[[str], bool] = lambda member: False
+        self.is_far = is_far
         self._slow_keys = 2  # how many registers make SLOW_FETCH_BYTES, by the last answer
-        self.on_pulled: Callable[[int, str, int], None] = lambda number, member, partition: None
+        self.on_pulled: list[Callable[[int, str, int], None]] = []
         """Called when a pull has completed a partition, and missed no chunk meanwhile."""
         self._rechecked: dict[tuple[int, str, int], int] = {}
         """(dataset, member, partition) -> the difference for which this peer last rebuilt its digest, in one epoch."""
@@ -266,7 +274,8 @@ class Copies:
                     differ.append(partition)
                 else:
                     self._rechecked.pop((number, member, partition), None)
-                    self.on_pulled(number, member, partition)
+                    for listener in self.on_pulled:
+                        listener(number, member, partition)
             await self._throttle.each(
                 differ,
                 lambda partition: self._pull_partition(number, member, tag, partition, pulled),
@@ -298,7 +307,8 @@ class Copies:
         if differ and not behind:
             self._recheck_digest(number, member, partition, difference)
         if pulled.missing == missing_before:
-            self.on_pulled(number, member, partition)
+            for listener in self.on_pulled:
+                listener(number, member, partition)
 
     def _recheck_digest(self, number: int, member: str, partition: int, difference: int) -> None:
         """Have a digest rebuilt that differs although this peer lacks no row: it may be wrong. Do so once for each

@@ -41,9 +41,9 @@ class RegisterDataset:
         rows: RowStore,
         acceptor: Acceptor,
         settle_row: Callable[[bytes], Awaitable[None]],
-        plain: Callable[[bytes], bool] = lambda key: True,
+        plain: Callable[[bytes], bool],
     ) -> None:
-        """Set the acceptor's `on_commit` and `on_damage`, so that the digests follow its rows."""
+        """Listen to the acceptor, so that the digests follow its rows."""
         self._env = env
         self._rows = rows
         self._acceptor = acceptor
@@ -55,8 +55,8 @@ class RegisterDataset:
         """Whether rows are stored even if their ballots are below promises. True while the rows of a new generation are
         merged (`healing.recovery`). No peer votes then, so no row can be settled, and none has to be."""
         self.digests = Digests(self._scan, ranges_of, partition_in, lambda key: key[0] == OBJECT)
-        acceptor.on_commit = self.digests.fold
-        acceptor.on_damage = lambda key: self.digests.drop(partition_in(key))
+        acceptor.on_commit.append(self.digests.fold)
+        acceptor.on_damage.append(lambda key: self.digests.drop(partition_in(key)))
 
     def _scan(self, start: bytes, end: bytes, limit: int) -> list[tuple[bytes, bytes | None]]:
         """Up to `limit` rows in this range with their committed ballots (`Acceptor.committed_ballot`), for the

@@ -48,7 +48,7 @@ def strip(lease: Lease, size: int) -> PartOk:
 class Holder:
     """The handlers of ADD_FRAGMENT_REFS and LOCATE."""
 
-    def __init__(self, store: ChunkStore, located: Callable[[bytes], None] = lambda name: None) -> None:
+    def __init__(self, store: ChunkStore, located: Callable[[bytes], None]) -> None:
         """`store` is the store of copies. `located` is called with each chunk of which a search finds a fragment here."""
         self._store = store
         self._located = located

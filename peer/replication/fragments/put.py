@@ -216,7 +216,7 @@ class FragmentPut:
             self._pending_members,
             self._needed,
             self._give_up,
-            self._shared.on_put_progress,
+            self._shared.note_put_progress,
         )
         try:
             while self._outcome is None and not reached():

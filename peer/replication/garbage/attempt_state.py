@@ -51,15 +51,15 @@ class Naming:
 
     attempt_in: Callable[[bytes, bytes], bytes]
     """(row key, payload) -> the attempt that the record in this row names. Raises Corrupt if it cannot be read."""
-    elsewhere: Callable[[bytes, bytes], Sequence[bytes]] = lambda back, attempt: ()
+    elsewhere: Callable[[bytes, bytes], Sequence[bytes]]
     """(back pointer, attempt) -> the other rows, in the same shard, that may name the attempt. A record that moves is
     written there before it is removed from the row at the back pointer."""
-    names_in: Callable[[int, bytes], bytes] = lambda kind, manifest: manifest
+    names_in: Callable[[int, bytes], bytes]
     """(kind of a head, one of its manifests) -> the names of the chunks listed there, 32 bytes each. Raises Corrupt."""
-    first_row: Callable[[bytes], bytes] = lambda back: back
+    first_row: Callable[[bytes], bytes]
     """Back pointer -> the row to ask first, in the same shard. If that is another row, `elsewhere` includes the back
     pointer itself."""
-    first_chunk: Callable[[bytes, bytes], tuple[bytes, bytes] | None] = lambda row, payload: None
+    first_chunk: Callable[[bytes, bytes], tuple[bytes, bytes] | None]
     """(key of any row, payload) -> the name of the first chunk that the record names, and its attempt. Raises Corrupt."""
 
 

@@ -163,8 +163,9 @@ class Garbage(Worker):
         self._noted: OrderedDict[tuple[str, bytes], float] = OrderedDict()  # (table, key) -> when to check it
         self._again: dict[tuple[str, bytes], None] = {}  # doubted rows, for the next pass
         self._dropping = 0  # calls of `_drop` that are running or were interrupted
-        self._store.on_write = self._store.fragments.on_write = self._written
-        chunks.on_spare_copy = self._check_now
+        self._store.on_write.append(self._written)
+        self._store.fragments.on_write.append(self._written)
+        chunks.on_spare_copy.append(self._check_now)
         self._forgotten = 0
         self._missed_at_begin = self._missed_at_count = -1  # `forgotten` when a pass began; -1: no whole pass
         self._loses_partitions = False

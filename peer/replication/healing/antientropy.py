@@ -108,7 +108,7 @@ class AntiEntropy(Worker):
 
     def __init__(
         self, env: Env, me: str, copies: Copies, epoch: Callable[[], Epoch | None], alive: Callable[[str], bool],
-        former: Callable[[int], Sequence[str]] = lambda partition: (),
+        former: Callable[[int], Sequence[str]],
     ) -> None:  # fmt: skip
         super().__init__(env)
         self._me = me

@@ -46,6 +46,10 @@ MANY, SAMPLE = 64, 16
 _PRESENT = b""
 
 
+type AreCoded = Callable[[Sequence[tuple[bytes, bytes, bytes]]], Awaitable[list[bool]]]
+"""For each (name, attempt, back pointer): whether all holders have their fragment with this reference."""
+
+
 class ChunkDataset:
     """The references that one peer holds, as a dataset for `copying.reconcile.Copies`.
 
@@ -55,9 +59,10 @@ class ChunkDataset:
 
     def __init__(
         self, env: Env, chunks: Chunks, attempts: AttemptStates, check_reference: Callable[[bytes, bytes], None],
-        throttle: Throttle, store: ChunkStore | None = None,
+        throttle: Throttle, store: ChunkStore | None = None, *,
+        are_coded: AreCoded | None, rows_are_cold: Callable[[], bool], on_many: Callable[[], None],
     ) -> None:  # fmt: skip
-        """Set the hooks of `store`, by default that of the copies, so that the digests follow its rows."""
+        """Listen to `store`, by default that of the copies, so that the digests follow its rows."""
         store = store or chunks.store
         self._env = env
         self._chunks = chunks
@@ -69,16 +74,18 @@ class ChunkDataset:
         self._in_flight: dict[bytes, asyncio.Future[None]] = {}  # chunks being fetched
         self._slots = asyncio.Semaphore(AT_ONCE)
         self._missing: dict[bytes, float] = {}  # chunks that no member could send -> when they were requested
-        self.are_coded: Callable[[Sequence[tuple[bytes, bytes, bytes]]], Awaitable[list[bool]]] | None = None
-        """For each (name, attempt, back pointer): whether all holders have their fragment with this reference."""
-        self.rows_are_cold: Callable[[], bool] = lambda: False
-        self.on_many: Callable[[], None] = lambda: None
+        self.are_coded = are_coded
+        """None for the dataset of fragments."""
+        self.rows_are_cold = rows_are_cold
+        self.on_many = on_many
         """Called for each reference that is written because of a sample, without a check of its own head (COPY-6)."""
         self.fetched = 0
         """How many chunks it has fetched or rebuilt."""
         self.restoring = 0
         """How many references are about to be stored or are not durable yet."""
-        store.on_reference, store.on_change, store.before_drop = self._added, self._changed, self._dropping
+        store.on_reference.append(self._added)
+        store.on_change.append(self._changed)
+        store.before_drop.append(self._dropping)
 
     @property
     def digests(self) -> Digests:

@@ -62,14 +62,22 @@ class Eviction(Worker):
     name = "eviction"
     every_s = LOOK_S
 
-    def __init__(self, replica: Replica, seen: Callable[[str], bool], after_s: float | None = None) -> None:
+    def __init__(
+        self,
+        replica: Replica,
+        seen: Callable[[str], bool],
+        after_s: float | None = None,
+        *,
+        host_of: Callable[[str], str],
+    ) -> None:
         super().__init__(replica.env)
         self._replica = replica
         self._seen = seen
         self._send = replica.preference.patient(replica.send)
         self._after_s = EVICT_AFTER_S if after_s is None else after_s
         self._waits_longer_if_far = after_s is None
-        self.host_of: Callable[[str], str] = lambda member: ""
+        self.host_of = host_of
+        """The host at which a member is reached now; "" if that is not known."""
         self._far: set[str] = set()  # dead members that are far away, and so get a day
         self._others_see_far = False
         self._sightings = Sightings(replica.me)

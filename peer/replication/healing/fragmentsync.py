@@ -48,16 +48,17 @@ class FragmentDataset(ChunkDataset):
 
     def __init__(
         self, replica: Replica, chunks: Chunks, attempts: AttemptStates,
-        check_reference: Callable[[bytes, bytes], None],
+        check_reference: Callable[[bytes, bytes], None], *, rows_are_cold: Callable[[], bool], on_many: Callable[[], None],
     ) -> None:  # fmt: skip
         self._replica = replica
         self._epoch = replica.epochs.current
         self._logged: set[bytes] = set()
-        self.on_missed: Callable[[bytes, bytes, bytes], None] = lambda back, attempt, name: None
+        self.on_missed: list[Callable[[bytes, bytes, bytes], None]] = []
         """Called whenever `is_missed` returns True."""
         super().__init__(
-            replica.env, chunks, attempts, check_reference, replica.throttle, chunks.store.fragments
-        )
+            replica.env, chunks, attempts, check_reference, replica.throttle, chunks.store.fragments,
+            are_coded=None, rows_are_cold=rows_are_cold, on_many=on_many,
+        )  # fmt: skip
 
     @property
     def digests(self) -> Digests:
@@ -93,7 +94,8 @@ class FragmentDataset(ChunkDataset):
         """Whether a head names this reference to a chunk that has too few fragments. If so, log its key, once."""
         if not await self.is_wanted(self._chunks.store.key_of(name) + attempt, back):
             return False
-        self.on_missed(back, attempt, name)
+        for listener in self.on_missed:
+            listener(back, attempt, name)
         if back not in self._logged and len(self._logged) < MAX_MISSING:
             self._logged.add(back)
             log.error(

@@ -76,7 +76,8 @@ class Handoff(Worker):
         self.detail = self._hints.counts
         self._quiet_due_s: dict[str, float] = {}  # member on the QUIET_S pause -> its normal due time
         self._is_announcing = False
-        self._hints.on_kept, self._hints.on_written = self._on_kept, self._on_written
+        self._hints.on_kept.append(self._on_kept)
+        self._hints.on_written.append(self._on_written)
         replica.serve(messages.HintsKept, self._on_announced, votes=False)
 
     def _on_kept(self) -> None:

@@ -51,7 +51,7 @@ class Indexing(Worker):
         self._replica = replica
         self._rows = rows
         self._index = replica.acceptor.index
-        self._index.on_due = self.wake
+        self._index.on_due.append(self.wake)
         self._pass = -1  # the value of `Index.passes` to which the following fields belong
         self._shards: dict[bytes, int] = {}  # table and bucket -> a bit for each shard that has rows
         self._spaces: list[bytes] = []  # the keys of `_shards` in order, once all are found

@@ -28,16 +28,10 @@ class RateLimit:
         self._replica = replica
         self._on_change = on_change
         self._bandwidth = replica.throttle.bandwidth
-        self._bandwidth.is_remote = self._is_remote
         self._version, self._bandwidth.bytes_per_s = replica.notes.load(_KEY, (0, 0))
         self._storing = asyncio.Lock()
         self._announcing: dict[str, asyncio.Task[None]] = {}
         replica.serve(messages.Rate, self._on_rate, votes=False)
-
-    def _is_remote(self, member: str) -> bool:
-        """Under `atoll serve` a zone is a machine."""
-        zones = self._replica.zones
-        return zones.get(member) != zones.get(self._replica.me)
 
     def _message(self) -> messages.Rate:
         return messages.Rate(0, self._version, self._bandwidth.bytes_per_s)

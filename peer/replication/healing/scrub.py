@@ -116,9 +116,9 @@ class Scrub(Worker):
         self._unreferenced = unreferenced
         self.pass_every_s = every_s
         self.bytes_per_s = bytes_per_s
-        self.on_pass: Callable[[], None] = lambda: None
+        self.on_pass: list[Callable[[], None]] = []
         """Called at the end of each pass."""
-        self.on_unrepaired: Callable[[bytes], None] = lambda key: None
+        self.on_unrepaired: list[Callable[[bytes], None]] = []
         """Called with the key of a damaged register each time that its repair fails."""
         self.unerased: set[int] = set()
         """Segments besides the newest in which the last process may have left deleted records."""
@@ -263,7 +263,8 @@ class Scrub(Worker):
 
     async def _end_pass(self) -> None:
         await self._delete_strays()
-        self.on_pass()
+        for listener in self.on_pass:
+            listener()
         self.ended_us = self.env.wall_us()
         await self._notes.keep_position(_ENDED, self.ended_us)
         self._enter(COPIES.chunks)
@@ -407,7 +408,7 @@ class Scrub(Worker):
         try:
             state, extent = decode_chunk_row(key, row)
         except Corrupt:
-            store.on_change(key)  # its references no longer count as copies
+            store.note_change(key)  # its references no longer count as copies
             self._note_damaged(store.tables.chunks, key)
             await self.rebuild(store, key, bad_row=True)
             return len(row)
@@ -555,7 +556,8 @@ class Scrub(Worker):
                 self.last_error = f"a damaged row is not repaired yet: {error}"
             if not good:
                 self._replica.acceptor.found_bad(key)
-                self.on_unrepaired(key)
+                for listener in self.on_unrepaired:
+                    listener(key)
                 self._settle_not_before_s = self.env.now() + RETRY.first_s
                 all_live = all(map(self._replica.may_be_alive, self._replica.owners_of_row(key).everyone))
                 pause_s = RETRY.after(paused_s) if all_live else RETRY.first_s
@@ -631,7 +633,7 @@ class Scrub(Worker):
             except AtollError as error:
                 failed = error
         if failed is not None:
-            store.on_change(chunk)
+            store.note_change(chunk)
             self.last_error = f"a damaged reference is not repaired yet: {failed}"
         elif owners:
             self._drop(store, key)

@@ -15,7 +15,6 @@ from peer.replication import messages
 from peer.replication.chunks.coordinator import Chunks
 from peer.replication.chunks.store import ChunkStore
 from peer.replication.garbage.attempt_state import AttemptStates, Naming
-from peer.replication.garbage.attempts import ATTEMPT_BYTES
 from peer.replication.garbage.garbage import GRACE_S, PASS_EVERY_S, Garbage
 from peer.replication.garbage.purge import AGE_S, Purge
 from peer.replication.garbage.walk import WalkLimits
@@ -64,15 +63,13 @@ class Healing:
     """One peer's background workers, and the report on its damaged and missing copies.
 
     `seen(member)` says whether gossip has heard of the member and does not believe it dead. `on_removed(reason)` is
-    called when the ring has removed this peer.
-
-    `Chunks.on_bad_copy` and `on_bad_fragment` are assigned here, because the workers are built after `Chunks`. They make
-    anti-entropy compare the chunk's partition.
+    called when the ring has removed this peer. `host_of` is for `Eviction`.
     """
 
     def __init__(
         self, replica: Replica, chunks: Chunks, storage: Storage, naming: Naming,
         seen: Callable[[str], bool], on_removed: Callable[[Removed], None], options: HealingOptions,
+        *, host_of: Callable[[str], str],
     ) -> None:  # fmt: skip
         """Build the workers and register their message handlers. `begin` starts the workers."""
         env, rows = replica.env, storage.rows
@@ -101,15 +98,19 @@ class Healing:
             age_s=options.tombstone_age_s,
         )  # fmt: skip
 
-        self.chunk_dataset = ChunkDataset(
-            env, chunks, self.attempts, self.garbage.check_reference, replica.throttle
+        check, expect_many = self.garbage.check_reference, self.garbage.expect_many
+        self.fragment_dataset = FragmentDataset(
+            replica, chunks, self.attempts, check, rows_are_cold=lambda: rows.cache.cold, on_many=expect_many
         )
+        self.coder = Coder(
+            replica, chunks, rows, check, self.fragment_dataset.is_missed, expect_many, storage.floor_bytes
+        )
+        self.chunk_dataset = ChunkDataset(
+            env, chunks, self.attempts, check, replica.throttle,
+            are_coded=self.coder.are_coded, rows_are_cold=lambda: rows.cache.cold, on_many=expect_many,
+        )  # fmt: skip
         replica.copies.add(CHUNKS, self.chunk_dataset)
-        self.fragment_dataset = FragmentDataset(replica, chunks, self.attempts, self.garbage.check_reference)
         replica.copies.add(FRAGMENTS, self.fragment_dataset)
-        for dataset in (self.chunk_dataset, self.fragment_dataset):
-            dataset.rows_are_cold = lambda: rows.cache.cold
-            dataset.on_many = self.garbage.expect_many
         self.handoff = Handoff(replica, chunks, self.chunk_dataset, self.fragment_dataset)
         self.anti_entropy = AntiEntropy(
             env, replica.me, replica.copies, lambda: replica.epochs.current, replica.may_be_alive, replica.former_owners
@@ -119,21 +120,10 @@ class Healing:
             every_s=options.scrub_every_s, bytes_per_s=options.scrub_bytes_per_s, fragments=self.fragment_dataset,
         )  # fmt: skip
 
-        self.coder = Coder(
-            replica,
-            chunks,
-            rows,
-            self.garbage.check_reference,
-            self.fragment_dataset.is_missed,
-            storage.floor_bytes,
-        )
-        self.coder.on_many = self.garbage.expect_many
-        self.chunk_dataset.are_coded = self.coder.are_coded
-
         self.transition = Transition(replica, rows, self.to_fetch, self._fragment_state)
         self.recovery = OverrideMerge(replica)
         self.indexing = Indexing(replica, rows)
-        self.eviction = Eviction(replica, seen, options.evict_after_s)
+        self.eviction = Eviction(replica, seen, options.evict_after_s, host_of=host_of)
         self.mirror = Mirror(replica, self._has_all_of)
         self.release = Release(replica)
         self._after_adoption = (
@@ -142,11 +132,10 @@ class Healing:
         )  # fmt: skip
         self.workers.expect(self.transition, *self._after_adoption)
 
-        chunks.on_bad_copy, chunks.on_bad_fragment = self._bad_copy, self._bad_fragment
-        chunks.hints.at_end = lambda key, callback: replica.attempts.at_end(key[-ATTEMPT_BYTES:], callback)
-        replica.copies.is_far = replica.preference.is_far
-        replica.copies.on_pulled = self.anti_entropy.pulled
-        self.scrub.on_pass = self._on_scrub_pass
+        chunks.on_bad_copy.append(self._bad_copy)
+        chunks.on_bad_fragment.append(self._bad_fragment)
+        replica.copies.on_pulled.append(self.anti_entropy.pulled)
+        self.scrub.on_pass.append(self._on_scrub_pass)
         self._serve()
 
     def _serve(self) -> None:

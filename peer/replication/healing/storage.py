@@ -65,9 +65,9 @@ class Storage:
     rows: RowStore
     disk: Disk
     pool: BufferPool
-    held_bytes: Callable[[], int] = lambda: 0
+    held_bytes: Callable[[], int]
     """The bytes of all chunks."""
-    counted: Callable[[], bool] = lambda: True
+    counted: Callable[[], bool]
     """Whether the rows of all chunks were compared with the segments since the start."""
     scratch: Scratch | None = None
     """Scratch file for scrub's sorting."""

@@ -88,15 +88,12 @@ class _Pending:
 
 
 class Acceptor:
-    """The registers that this peer owns. Each handler takes a message and calls `reply` exactly once, unless it raises.
+    """The registers that this peer owns.
 
-    `copying.registersync` reads rows through the acceptor and keeps digests of them. As each needs the other, it sets
-    `on_commit` and `on_damage` when it is constructed.
+    Each handler takes a message and calls `reply` exactly once, unless it raises.
     """
 
-    def __init__(
-        self, rows: RowStore, now: Callable[[], float], may_lack: Callable[[bytes], bool] = lambda _: False
-    ) -> None:
+    def __init__(self, rows: RowStore, now: Callable[[], float], may_lack: Callable[[bytes], bool]) -> None:
         self._rows = rows
         self._now = now
         self._full_until_s = 0.0
@@ -106,13 +103,13 @@ class Acceptor:
         self.index = Index(rows)
         self._purging: set[bytes] = set()  # tombstones whose removal is queued
         self._pending: dict[bytes, _Pending] = {}
-        self.on_commit: Callable[[bytes, bytes | None, bytes], None] = lambda key, old, new: None
+        self.on_commit: list[Callable[[bytes, bytes | None, bytes], None]] = []
         """Called after each commit of an accept with the row's key, its old ballot (None: no row) and the new one."""
-        self.on_row: Callable[[bytes, bytes], None] = lambda key, ballot: None
-        """Reports the key and the new ballot to the backup journal, after the commit and before the accept is answered."""
+        self.on_row: list[Callable[[bytes, bytes], None]] = []
+        """Called with the key and the new ballot after the commit and before the accept is answered."""
         self.watchers: list[Callable[[Stored], None]] = []
         """Workers that note what has changed, so that they need not search for it. They must not read rows."""
-        self.on_damage: Callable[[bytes], None] = lambda key: None
+        self.on_damage: list[Callable[[bytes], None]] = []
         """Called when a damaged row is about to be replaced."""
         self.sums: Sums | None = None
         """The usage totals of the rows; None until `weigh` is called."""
@@ -441,7 +438,8 @@ class Acceptor:
                 accepted = pending.accepted if pending else decode_row(key, row)
             except Corrupt:  # the accept was prepared without this owner, and replaces the row (ACC-4)
                 self.damaged += 1
-                self.on_damage(key)
+                for listener in self.on_damage:
+                    listener(key)
                 if self.sums is not None:
                     self.sums.drop(partition_in(key))
                 return Entry(self.promises.floor, NONE, 0, None)
@@ -480,8 +478,10 @@ class Acceptor:
             self.bad.pop(key, None)
             if (entry := self.promises.get(key)) is not None:
                 entry.replaced = old
-            self.on_commit(key, old, ballot)
-            self.on_row(key, ballot)
+            for on_commit in self.on_commit:
+                on_commit(key, old, ballot)
+            for on_row in self.on_row:
+                on_row(key, ballot)
             reply(ACK)
         for resume in waiting:
             resume()

@@ -151,13 +151,13 @@ class Registers:
 
     def __init__(
         self, env: Env, me: str, boot: int, ring: Ring, send: Send,
-        missed: Callable[[str, bytes, bytes], None] | None = None,
+        missed: Callable[[str, bytes, bytes], None], is_healthy_sibling: Callable[[str], bool],
     ) -> None:  # fmt: skip
         """`missed(member, row key, ballot)` is called for owners that did not take a change that a majority has
-        accepted (`AcceptRound`)."""
+        accepted (`AcceptRound`). A healthy sibling gets more time before it counts as having missed one."""
         self._env = env
         self._ring = ring
-        self._shared = _Shared(env, me, boot, ring, send, missed)
+        self._shared = _Shared(env, me, boot, ring, send, missed, is_healthy_sibling)
         self._spin_ups = ring.spin_ups
         self._turns: dict[bytes, Turn] = {}
         self.counts = self._shared.counts
@@ -165,10 +165,6 @@ class Registers:
         """The stale rows that reads have repaired."""
         self.clock = self._shared.clock
         """Issues this peer's ballots. Other modules use them as unique, increasing numbers, such as upload ids."""
-
-    def set_sibling_check(self, is_healthy_sibling: Callable[[str], bool]) -> None:
-        """Set the predicate that selects the siblings which get more time before they count as having missed a change."""
-        self._shared.is_healthy_sibling = is_healthy_sibling
 
     def turn(self, key: bytes) -> Turn:
         """Use `async with` on this around an operation of several steps, so that other requests cannot starve it. Other
@@ -272,7 +268,7 @@ class _Shared:
 
     def __init__(
         self, env: Env, me: str, boot: int, ring: Ring, send: Send,
-        missed: Callable[[str, bytes, bytes], None] | None,
+        missed: Callable[[str, bytes, bytes], None], is_healthy_sibling: Callable[[str], bool],
     ) -> None:  # fmt: skip
         self.env = env
         self.ring = ring
@@ -280,7 +276,7 @@ class _Shared:
         self.prefer = ring.prefer
         self.late = ring.was_late
         self.missed = missed
-        self.is_healthy_sibling: Callable[[str], bool] = lambda member: False
+        self.is_healthy_sibling = is_healthy_sibling
         self.clock = BallotClock(env, me, boot)
         self.full_disks = FullDisks(env)
         self.counts = {
@@ -571,7 +567,7 @@ class _Change:
 
         def report(answer: messages.Answer[messages.BallotOk] | None = None) -> None:
             has_it = isinstance(answer, messages.BallotOk) and answer.ballot == ballot
-            if shared.missed is not None and not has_it:
+            if not has_it:
                 shared.missed(member, key, ballot)
 
         if shared.is_healthy_sibling(member):

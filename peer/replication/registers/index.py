@@ -101,7 +101,7 @@ class Index:
         """How many passes were requested since the start."""
         self.rotten = False
         """Whether the next pass must first clear the table, as a corrupt entry may be out of order (INDEX-5)."""
-        self.on_due: Callable[[], None] = lambda: None
+        self.on_due: list[Callable[[], None]] = []
         self._touched: set[bytes] | None = None
         self.answers: list[CachedAnswer] = []
         """Cached answers, oldest first. A commit in the range of one drops it (INDEX-6)."""
@@ -122,7 +122,8 @@ class Index:
         """Maintain the index with every commit from now on (INDEX-2)."""
         if not self.kept:
             self.kept = True
-            self.on_due()
+            for listener in self.on_due:
+                listener()
 
     def writes(self, row_key: bytes, ballot: bytes = b"", value: bytes | None = None) -> list[Write]:
         """The index writes to add to the commit of a row. Omit `ballot` and `value` if the row is deleted."""
@@ -154,7 +155,8 @@ class Index:
         self.cursor = b""
         self.passes += 1
         self.drop_answers()
-        self.on_due()
+        for listener in self.on_due:
+            listener()
 
     @contextmanager
     def watching(self) -> Iterator[set[bytes]]:

@@ -130,10 +130,11 @@ class Backups:
         sealer: Sealer,
         open_store: OpenStore,
         options: Options = DEFAULT,
-        on_data_disk: Callable[[Path], bool] = lambda _: False,
-        spool: Path | None = None,
-        is_stuck: Callable[[str], bool] = lambda _: False,
-        identify_file: Callable[[Path], str] = lambda file: str(file.stat().st_ctime_ns),
+        *,
+        on_data_disk: Callable[[Path], bool],
+        spool: Path | None,
+        is_stuck: Callable[[str], bool],
+        identify_file: Callable[[Path], str],
     ) -> None:
         """No other peer may use `spool`. `is_stuck(member)` says whether a member cannot store the newest epoch of the ring.
         The others then refuse its requests, so it cannot lead. `identify_file` tells a file from its copies."""
@@ -158,7 +159,7 @@ class Backups:
         self._refresh_needed = asyncio.Event()
         self._refresh_lock = asyncio.Lock()
         self._has_begun = self._has_refreshed = False
-        replica.acceptor.on_row = self._on_row
+        replica.acceptor.on_row.append(self._on_row)
         replica.serve(messages.BackupPull, self._on_pull)
         # With `votes=False`, a message is accepted even if its sender has another version of the ring.
         replica.serve(messages.BackupSync, self._on_sync, votes=False)

@@ -81,8 +81,8 @@ class ClusterKeys:
         self.former: Sequence[bytes] = ()
         """The oldest first."""
         self.sealer = Sealer(self._held[-1])
-        self.on_change: Callable[[], None] | None = None
-        """Called when `accepted` has changed. Until it is set there are no connections, and so there is no grace."""
+        self.on_change: list[Callable[[], None]] = []
+        """Called when `accepted` has changed. Until somebody listens there are no connections, and so there is no grace."""
 
     @property
     def in_use(self) -> bytes:
@@ -126,7 +126,7 @@ class ClusterKeys:
     def follow(self, epoch: Epoch | None) -> None:
         """Use the key that a durable epoch names. A file that cannot be read or written is only logged."""
         record, level = (b"", None) if epoch is None else (epoch.key_record, epoch.format_level)
-        if (record, level) == (self._record, self._level) and self.on_change is not None:
+        if (record, level) == (self._record, self._level) and self.on_change:
             return
         self._record, self._level = record, level
         self._take([self._held])
@@ -254,15 +254,17 @@ class ClusterKeys:
             new = [one for one in dict.fromkeys(chain(*lists)) if one != key and one not in former]
             self._held = [*new[: KEYS_MOST - 1], key]
             self.sealer.use(key, former)
-        if self.on_change is None or self.accepted() == before:
+        if not self.on_change or self.accepted() == before:
             return
         if self.in_use != used:
             log.info("the cluster key with the fingerprint %s is in use now", self._wanted.hex())
             self._leaving = (used,)
             self._loop.call_later(GRACE_S, self._end_grace, used)
-        self.on_change()
+        for listener in self.on_change:
+            listener()
 
     def _end_grace(self, key: bytes) -> None:
-        if self._leaving == (key,) and self.on_change is not None:
+        if self._leaving == (key,) and self.on_change:
             self._leaving = ()
-            self.on_change()
+            for listener in self.on_change:
+                listener()

@@ -43,7 +43,10 @@ def opened(tmp_path: Path) -> Iterator[Opener]:
         for files in current:
             files.close()
         files = ChunkFiles(
-            tmp_path / "segments", options=ChunkOptions(**{"limits": LIMITS, **options}), fatal=fatal
+            tmp_path / "segments",
+            options=ChunkOptions(**{"limits": LIMITS, **options}),
+            fatal=fatal,
+            may_sum=lambda: True,
         )
         files.open(named, lambda *lost: unexpected(f"lost {lost}"))
         current[:] = [files]
@@ -276,7 +279,7 @@ def test_the_startup_probe_accepts_a_full_disk_but_not_io_errors(
     directory.probe()
     assert list(directory.path.iterdir()) == []
     wrong = errno.EIO
-    files = ChunkFiles(tmp_path / "segments")
+    files = ChunkFiles(tmp_path / "segments", may_sum=lambda: True)
     try:
         with pytest.raises(StartupError, match=r"cannot open the segments in .* check the disk"):
             files.open([], lambda *_: None)
@@ -485,7 +488,7 @@ def test_on_a_full_tmpfs_appends_raise_full_and_deletions_make_room(tmp_path: Pa
     with small_tmpfs(tmp_path, "4m") as mount:
         limits = Limits(floor=0, smallest=512 * KIB, largest=512 * KIB, least=256 * KIB)
         options = ChunkOptions(limits=limits, space_every_s=0)
-        files = ChunkFiles(mount / "segments", options=options, fatal=unexpected)
+        files = ChunkFiles(mount / "segments", options=options, fatal=unexpected, may_sum=lambda: True)
         files.open((), unexpected)
         kept: list[tuple[bytes, Extent]] = []
         with pytest.raises(Full):

@@ -65,7 +65,12 @@ def check_everything(directory: Path, acknowledged: set[str]) -> int:
     right bytes. Returns the number of these chunks."""
     loop = asyncio.new_event_loop()
     rows = SqliteRows(directory / "rows" / "atoll.db", loop, fatal=unexpected)
-    files = ChunkFiles(directory / "segments", options=ChunkOptions(limits=child.LIMITS), fatal=unexpected)
+    files = ChunkFiles(
+        directory / "segments",
+        options=ChunkOptions(limits=child.LIMITS),
+        fatal=unexpected,
+        may_sum=lambda: True,
+    )
     lost: list[object] = []
     named = child.chunk_rows(rows)
     report = files.open(named, lambda *row: lost.append(row))

@@ -143,7 +143,7 @@ def test_a_start_erases_a_single_block_that_no_row_names(tmp_path: Path) -> None
         world.stop(0)
         segments, buffer = world.place(0).directory / "segments", Buffer(PAGE_BYTES)
         buffer.payload(6)[:] = b"secret"
-        with closing(ChunkFiles(segments)) as files:
+        with closing(ChunkFiles(segments, may_sum=lambda: True)) as files:
             files.open((), lambda *_: None, adopting=True)
             stray = files.append(buffer, 6, payload_name(buffer.payload(6)))
         world.restart(0)

@@ -48,7 +48,7 @@ def vitals(mounted: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Vitals]:
     monkeypatch.setattr(monitor, "STALLED_S", 0.5)
     monkeypatch.setattr(monitor, "SILENT_S", 0.5)
     (mounted / "atoll.db").touch()
-    made = Vitals(mounted / "atoll.db", mounted, Mock())
+    made = Vitals(mounted / "atoll.db", mounted)
     yield made
     made._disks[0]._thread.shutdown()  # before the disk is unmounted
 
@@ -80,7 +80,9 @@ def test_a_disk_that_freezes_before_a_new_segment_is_noticed(mounted: Path, vita
         asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(1))  # the append takes it
         (segments := mounted / "segments").mkdir()
         options = ChunkOptions(limits=Limits(floor=0))
-        with closing(ChunkFiles(segments, options=options, monitor=vitals.segments)) as files:
+        with closing(
+            ChunkFiles(segments, options=options, monitor=vitals.segments, may_sum=lambda: True)
+        ) as files:
             files.open([], Mock())
             with frozen(mounted):
                 append = asyncio.ensure_future(asyncio.to_thread(files.append, Buffer(), 100, bytes(32)))

@@ -140,7 +140,11 @@ def buffer_of(data: bytes) -> tuple[Buffer, int, bytes]:
 def open_files(path: Path, monitor: DiskMonitor) -> ChunkFiles:
     limits = Limits(floor=MIB, smallest=2 * MIB, least=2 * MIB)
     files = ChunkFiles(
-        path, options=ChunkOptions(limits=limits, punch_after_s=0.01), fatal=die, monitor=monitor
+        path,
+        options=ChunkOptions(limits=limits, punch_after_s=0.01),
+        fatal=die,
+        monitor=monitor,
+        may_sum=lambda: True,
     )
     files.open([], lambda *_: None)
     return files

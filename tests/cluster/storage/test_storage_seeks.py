@@ -158,7 +158,7 @@ def test_the_file_is_read_through_if_a_walk_misses_and_it_fits(
             time.sleep(2 * rowcache.WAITED_S)
 
         with closing(asyncio.new_event_loop()) as loop:
-            cache = rowcache.PageCache(loop, file.fileno())
+            cache = rowcache.PageCache(loop, file.fileno(), may_sleep=lambda: False, wake_disk=lambda: None)
             cache.fetch(walk_slowly, lane, lambda _: None)
             cache._threads[lane].shutdown()
             cache._read(lambda: None, lane, lambda _: None)

@@ -43,7 +43,7 @@ def without_room(owner: object, call: str) -> Iterator[None]:
 @contextmanager
 def started(path: Path, *named: Record) -> Iterator[ChunkFiles]:
     failures: list[str] = []
-    with closing(ChunkFiles(path, options=OPTIONS, fatal=failures.append)) as files:
+    with closing(ChunkFiles(path, options=OPTIONS, fatal=failures.append, may_sum=lambda: True)) as files:
         files.open(named, lambda *lost: unexpected(f"lost {lost}"))
         yield files
         for name, extent in named:
@@ -116,7 +116,7 @@ def test_a_peer_starts_and_deletes_without_room_to_seal(tmp_path: Path, owner: o
 def test_a_removal_without_room_is_left_to_the_next_start(tmp_path: Path) -> None:
     with started(tmp_path) as files:
         deleted = store(files)
-    with closing(ChunkFiles(tmp_path, options=OPTIONS, fatal=unexpected)) as files:
+    with closing(ChunkFiles(tmp_path, options=OPTIONS, fatal=unexpected, may_sum=lambda: True)) as files:
         files.open([deleted], lambda *lost: unexpected(f"lost {lost}"))
         kept = store(files)
         with without_room(Path, "unlink"):

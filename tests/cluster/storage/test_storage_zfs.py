@@ -60,7 +60,7 @@ def zfs(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None
 
 @contextmanager
 def started(path: Path, *named: tuple[bytes, Extent]) -> Iterator[ChunkFiles]:
-    with closing(ChunkFiles(path, options=OPTIONS, fatal=unexpected)) as files:
+    with closing(ChunkFiles(path, options=OPTIONS, fatal=unexpected, may_sum=lambda: True)) as files:
         files.open(named, lambda *lost: unexpected(f"lost {lost}"))
         yield files
 

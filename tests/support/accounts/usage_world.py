@@ -6,8 +6,8 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 from peer.identity.accounts.quotas.counting import Counting
-from peer.identity.accounts.quotas.usage import Amount, MissingRows, Usage
-from peer.objects.store import Objects
+from peer.identity.accounts.quotas.usage import NOTHING, Amount, MissingRows, Usage
+from tests.support.bare_parts import bare_objects
 from tests.support.objects.world import Body
 from tests.support.replication.chunks import Store, simulate_stores
 from tests.support.replication.world import SimPeers
@@ -20,10 +20,15 @@ class Gateway:
     def __init__(self, store: Store) -> None:
         self.store = store
         self.peer = store.peer
-        self.objects = Objects(self.peer.replica, store.chunks, store.pool)
+        self.objects = bare_objects(self.peer.replica, store.chunks, store.pool)
         self.counting = Counting(self.peer.replica)
         self.lacks = MissingRows(False, ())
-        self.usage = Usage(self.peer.replica, self.counting, lambda: self.lacks)
+        self.usage = Usage(
+            self.peer.replica,
+            self.counting,
+            lambda: self.lacks,
+            reserved=lambda accounts, tight: [NOTHING for _ in accounts],
+        )
 
     async def count(self) -> None:
         """Count all rows that are not counted yet."""

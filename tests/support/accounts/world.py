@@ -8,6 +8,7 @@ from typing import Any
 
 from atoll.errors import AtollError
 from peer.identity.accounts.mail.texts import Mail
+from peer.identity.accounts.quotas.usage import MissingRows
 from peer.identity.accounts.records import User
 from peer.identity.accounts.sealing import Sealer
 from peer.identity.accounts.service import AccountOptions, Accounts
@@ -59,7 +60,13 @@ def code_in(mail: Mail) -> str:
 def accounts_of(peer: Peer, box: Letterbox | None = None, **options: Any) -> Accounts:
     """The accounts of one peer, with unhashed passwords. `box` receives mails and codes."""
     return Accounts(
-        peer.replica, Sealer(CLUSTER_KEY), Plain(), AccountOptions(**options), carrier=box, hook=box
+        peer.replica,
+        Sealer(CLUSTER_KEY),
+        Plain(),
+        AccountOptions(**options),
+        carrier=box,
+        hook=box,
+        lacks=lambda: MissingRows(False, ()),
     )
 
 

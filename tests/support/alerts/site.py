@@ -44,11 +44,14 @@ class AlertPeer(Machines):
         super().__init__(*site.counts)
         self.site, self.me, self.dead, self.full = site, member, site.dead, site.full
         self.more = site.more
-        self.view = ClusterView(self, lambda: self, self.report, "1")
+        self.view = ClusterView(
+            self, lambda: self, self.report, "1", counters=self.report, widened_deny_buckets=list
+        )
         notes = SimpleNamespace(load=lambda _, default: default, keep=lambda *_: asyncio.sleep(0))
         receiver = SimpleNamespace(
             id=hook, name=hook, send=lambda message, _: site.receive(self, hook, message)
         )
+        self.flags: dict[str, bool] = {}
         self.alerts = Alerts(
             self,
             notes,
@@ -58,9 +61,8 @@ class AlertPeer(Machines):
             [receiver],
             None,
             TIMES,
+            set_flags=self.flags.update,
         )
-        self.flags: dict[str, bool] = {}
-        self.alerts.set_flags = self.flags.update
         self.task = asyncio.create_task(self.alerts.watch())
 
     def get(self, member):

@@ -17,6 +17,7 @@ from peer.gateway.api.arguments import decode
 from peer.identity.accounts.keys import Given
 from peer.identity.accounts.links import LinkTarget
 from peer.identity.accounts.networks import Origin
+from peer.identity.accounts.quotas.usage import MissingRows
 from peer.identity.accounts.records import DISABLED, OPERATOR, UNNARROWED, Grant, Limits, Recipient
 from peer.identity.accounts.sealing import Sealer
 from peer.identity.accounts.service import Accounts
@@ -27,7 +28,6 @@ from peer.objects.callers import acting_for
 from peer.objects.encryption.masters import Masters, missing_master
 from peer.objects.heads import ENABLED, SUSPENDED
 from peer.objects.lifecycle.rules import Lifecycle
-from peer.objects.store import Objects
 from peer.services.backup.catalog.areas import Catalog
 from peer.services.backup.restore.catalog import CatalogRestore
 from peer.services.backup.restore.steps import Entry, Note, Outcome, Step
@@ -39,6 +39,7 @@ from peer.services.bucketsettings.website import RoutingRule, Website
 from peer.services.notifications.targets import Targets
 from ring.levels import READS
 from tests.support.accounts.world import PASSWORD, Plain
+from tests.support.bare_parts import bare_objects
 from tests.support.replication.chunks import Store, simulate_stores
 from tests.support.replication.world import SimPeers, ring_of
 
@@ -55,9 +56,11 @@ class CatalogPeer:
     def __init__(self, world: SimPeers, store: Store, number: int, master: bool) -> None:
         self.world, self.replica = world, store.peer.replica
         masters = Masters([bytes([100 + number]) * 32] if master else [])
-        self.objects = Objects(self.replica, store.chunks, store.pool, masters=masters)
+        self.objects = bare_objects(self.replica, store.chunks, store.pool, masters=masters)
         self.buckets = self.objects.buckets
-        self.accounts = Accounts(self.replica, Sealer(bytes([number]) * 32), Plain())
+        self.accounts = Accounts(
+            self.replica, Sealer(bytes([number]) * 32), Plain(), lacks=lambda: MissingRows(False, ())
+        )
         self.webhooks = AsyncMock(resolver=lambda: None)
         self.targets = Targets(self.replica, self.accounts.sealer, self.webhooks)
         self.replica.env.rng.seed(number)

@@ -15,9 +15,9 @@ from peer.gateway.http.protocol import HttpServer
 from peer.identity.accounts.records import User
 from peer.identity.accounts.users import NewUser
 from peer.objects.callers import acting_for
-from peer.objects.store import Objects
 from peer.services.moves.service import Mover
 from tests.support.accounts.world import accounts_of
+from tests.support.bare_parts import bare_objects
 from tests.support.dav.client import Answer, headers_of, target_of
 from tests.support.replication.chunks import Store
 from tests.support.s3.inside import SimS3, exchange, request_of
@@ -31,7 +31,7 @@ class InsideDav:
     """`objects`, `accounts` and `s3` are those of the first peer. `run` runs a coroutine with all rights."""
 
     def __init__(self, peers: int = 1) -> None:
-        self.s3 = SimS3(peers=peers)
+        self.s3 = SimS3(peers=peers, has_quotas=True)
         self.world, self.run, self.close = self.s3.world, self.s3.run, self.s3.close
         self.contexts: list[ApiContext] = []
         self.ports: list[HttpServer] = []
@@ -43,9 +43,10 @@ class InsideDav:
 
     async def _open(self, store: Store) -> None:
         peer = store.peer
-        objects = Objects(peer.replica, store.chunks, store.pool) if self.ports else self.s3.objects
-        accounts = accounts_of(peer)
-        objects.obey(accounts.quotas)
+        objects, accounts = self.s3.objects, self.s3.accounts
+        if self.ports:
+            accounts = accounts_of(peer)
+            objects = bare_objects(peer.replica, store.chunks, store.pool, quotas=accounts.quotas)
         mover = Mover(peer.replica, peer.rows, objects, accounts)
         peer.env.spawn(mover.watch())
         others: Any = dict.fromkeys(_ABSENT.split()) | {

@@ -60,6 +60,7 @@ class Gossipers:
             "on_change": on_change,
             "rng": random.Random(number),
             "config": FAST,
+            "on_superseded": lambda: None,
         }
         transport = Transport(cluster_id, keys, "127.0.0.1", self.exchange)
         membership = Membership(me, transport, **{**arguments, **options})

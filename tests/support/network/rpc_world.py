@@ -65,10 +65,13 @@ class EchoPeer:
             lambda m: self.book.get(m),
             stats=self.stats,
             siblings=siblings,
+            is_far=lambda member: False,
         )
         self.replica_buffers = BufferPool(4, name="replica")
         self.stored: list[bytes] = []
-        self.bulk_server = BulkServer(self.serve, self.replica_buffers, stats=self.stats)
+        self.bulk_server = BulkServer(
+            self.serve, self.replica_buffers, stats=self.stats, is_far=lambda member: False
+        )
         self.gate = threading.Event()
         self.hanging = 0
         self.sending = Lease(memoryview(b""))  # the payload of the latest answer

@@ -8,6 +8,7 @@ from typing import Any
 from peer.objects.encryption.masters import Masters
 from peer.objects.heads import Head
 from peer.objects.store import Objects
+from tests.support.bare_parts import bare_objects
 from tests.support.objects.world import Body
 from tests.support.replication.chunks import Store, simulate_stores
 from tests.support.replication.world import SimPeers
@@ -31,7 +32,7 @@ class Encrypted:
     def gateway(self, number: int, *masters: bytes) -> Objects:
         """A peer's object operations as they are after a start with these master keys."""
         one = self.stores[number]
-        return Objects(one.peer.replica, one.chunks, one.pool, masters=Masters(masters))
+        return bare_objects(one.peer.replica, one.chunks, one.pool, masters=Masters(masters))
 
     async def put(
         self, key: bytes, content: bytes, bucket: str = "bucket", by: Objects | None = None

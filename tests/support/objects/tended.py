@@ -7,8 +7,8 @@ from typing import Any
 
 from peer.objects.lifecycle.rules import SETTING, Lifecycle
 from peer.objects.lifecycle.upkeep import Upkeep
-from peer.objects.store import Objects
 from peer.replication.keys import OBJECT, Space
+from tests.support.bare_parts import bare_objects
 from tests.support.objects.world import Body
 from tests.support.replication.chunks import LARGE, Store
 from tests.support.replication.world import POWER, SimPeers
@@ -22,7 +22,7 @@ class UpkeepPeers:
     def __init__(self, world: SimPeers, stores: tuple[Store, ...]) -> None:
         self.world = world
         self.stores = stores
-        self.all = [Objects(store.peer.replica, store.chunks, store.pool) for store in stores]
+        self.all = [bare_objects(store.peer.replica, store.chunks, store.pool) for store in stores]
         self.a, self.b, self.c = self.all
         self.upkeep = [self.make(number) for number in range(len(stores))]
 

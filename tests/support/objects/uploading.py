@@ -9,6 +9,7 @@ from peer.objects.heads import Head
 from peer.objects.multipart.completion import RequestedPart
 from peer.objects.multipart.parts import Part
 from peer.objects.store import Objects
+from tests.support.bare_parts import bare_objects
 from tests.support.objects.world import Body, whole
 from tests.support.replication.chunks import Store
 from tests.support.replication.world import SimPeers
@@ -24,7 +25,7 @@ class Uploading:
     def __init__(self, world: SimPeers, stores: tuple[Store, ...]) -> None:
         self.world = world
         self.stores = stores
-        self.all = [Objects(one.peer.replica, one.chunks, one.pool) for one in stores]
+        self.all = [bare_objects(one.peer.replica, one.chunks, one.pool) for one in stores]
         self.a, self.b, self.c = self.all
         self.upload = ""
 

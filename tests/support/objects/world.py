@@ -10,6 +10,7 @@ from unittest.mock import AsyncMock
 from peer.objects.heads import Found
 from peer.objects.store import Objects
 from peer.services.bucketsettings.setting import Setting
+from tests.support.bare_parts import bare_objects
 from tests.support.replication.chunks import Store
 
 
@@ -28,7 +29,7 @@ class Body:
 
 
 def objects_of(store: Store) -> Objects:
-    return Objects(store.peer.replica, store.chunks, store.pool)
+    return bare_objects(store.peer.replica, store.chunks, store.pool)
 
 
 async def put(objects: Objects, key: bytes, content: bytes) -> None:

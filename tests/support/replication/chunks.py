@@ -33,6 +33,7 @@ from peer.replication.chunks.rows import (
 from peer.replication.chunks.store import ChunkStore, answer_to
 from peer.replication.env import Env, Write, answer_later
 from peer.replication.fragments import holder
+from peer.replication.garbage.attempts import ATTEMPT_BYTES
 from peer.replication.hints import Hints
 from peer.replication.messages import ABSTAIN, DECODERS, FAILED, MISSING, OK, ReadRange
 from peer.storage.records import TRAILER_BYTES, Extent, has_sum, lay_out, unpack_trailer
@@ -91,6 +92,12 @@ class MemoryFiles:
         self.append_s = 0.002
         self.read_s = 0.001
         self._next = 0
+
+    is_cold = False
+
+    def peek(self, extent: Extent, name: bytes, buffer: Buffer, wanted: range | None) -> bool:
+        """There is no page cache, so each read takes the disk's time."""
+        return False
 
     def name_of(self, buffer: Buffer, length: int, done: Callable[[bytes], None]) -> None:
         self._later(0.001, lambda: done(name_of(bytes(buffer.payload(length)))))
@@ -255,11 +262,15 @@ class SimBulk:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self.on_progress: Callable[[str], None] = lambda member: None
+        self.on_progress: list[Callable[[str], None]] = []
         self.headers: list[tuple[Any, ...]] = []
         self.link_s = 0.0
         """The duration of each transfer. Its bytes move steadily, until `stuck_at_s` if that is earlier."""
         self.stuck_at_s = float("inf")
+
+    def moved(self, member_id: str) -> None:
+        for listener in self.on_progress:
+            listener(member_id)
 
     def call(
         self, member_id: str, header: tuple[Any, ...], payload: memoryview | None, into: Buffer | memoryview | None,
@@ -295,7 +306,7 @@ class SimBulk:
         moves_s = min(self.link_s, self.stuck_at_s)
         env.call_later(min(moves_s + silence_s, LONGEST_S), transfer.cancel)
         for quarter in range(1, int(4 * moves_s) + 1):
-            env.call_later(quarter / 4, lambda: transfer.ended or self.on_progress(member_id))
+            env.call_later(quarter / 4, lambda: transfer.ended or self.moved(member_id))
 
     def serve(self, message: Bulk, reply: Callable[[Any], None]) -> None:
         header = headers.decode(message.header)
@@ -376,7 +387,13 @@ class Store:
         self.bulk = SimBulk(self)
         self.garble: Callable[[bytes], bytes] = bytes
         self.siblings: set[str] = set()
-        hints = Hints(peer.env, self.rows, CAPACITY)
+        attempts = peer.replica.attempts
+        hints = Hints(
+            peer.env,
+            self.rows,
+            CAPACITY,
+            lambda key, callback: attempts.at_end(key[-ATTEMPT_BYTES:], callback),
+        )
         store = ChunkStore(peer.env, self.rows, self.files, peer.replica, self.replica_pool, hints)
         self.chunks = Chunks(
             peer.env, peer.replica, store, self.bulk, self.pool, self.replica_pool, lambda: self.siblings

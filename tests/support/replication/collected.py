@@ -6,14 +6,14 @@ from peer.base.jobs.workers import Workers
 from peer.replication import messages
 from peer.replication.garbage.attempt_state import AttemptStates, Naming
 from peer.replication.garbage.garbage import Garbage
-from peer.replication.healing.chunksync import ChunkDataset
 from peer.replication.messages import CHUNKS
 from peer.replication.registers.coordinator import Assign
+from tests.support.bare_parts import bare_dataset, bare_naming
 from tests.support.replication.chunks import Store, name_of
 from tests.support.replication.world import KEY
 
 GRACE_S, PASS_S = 1.0, 5.0
-ITSELF = Naming(lambda row, payload: payload)
+ITSELF = bare_naming(lambda row, payload: payload)
 """In these tests a head's payload is the attempt that it names."""
 
 
@@ -36,7 +36,7 @@ class Collected:
         replica.serve(messages.Drop, self.garbage.on_drop)
         replica.serve(messages.Held, orphans.on_held)
         replica.serve(messages.References, orphans.on_references)
-        self.dataset = ChunkDataset(
+        self.dataset = bare_dataset(
             peer.env, store.chunks, self.attempts, self.garbage.check_reference, replica.throttle
         )
         replica.copies.add(CHUNKS, self.dataset)

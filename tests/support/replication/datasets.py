@@ -9,6 +9,7 @@ from peer.replication.garbage.attempt_state import Pair
 from peer.replication.healing.antientropy import AntiEntropy
 from peer.replication.healing.chunksync import ChunkDataset
 from peer.replication.messages import CHUNKS
+from tests.support.bare_parts import bare_dataset
 from tests.support.replication.chunks import (
     Store,
 )
@@ -34,7 +35,7 @@ class AllNamed:
 def dataset_of(store: Store) -> ChunkDataset:
     """Let this peer compare and copy its chunks, too. Returns their dataset."""
     peer = store.peer
-    side = ChunkDataset(peer.env, store.chunks, AllNamed(), lambda key, back: None, peer.replica.throttle)
+    side = bare_dataset(peer.env, store.chunks, AllNamed(), lambda key, back: None, peer.replica.throttle)
     peer.replica.copies.add(CHUNKS, side)
     return side
 
@@ -43,7 +44,12 @@ def watch(peer: Peer, alive: set[str]) -> tuple[Workers, AntiEntropy]:
     """Start anti-entropy on a peer. It considers the members in `alive` alive."""
     workers = Workers(peer.env, peer.replica.notes, peer.replica.throttle)
     worker = AntiEntropy(
-        peer.env, peer.id, peer.replica.copies, lambda: peer.replica.epochs.current, alive.__contains__
+        peer.env,
+        peer.id,
+        peer.replica.copies,
+        lambda: peer.replica.epochs.current,
+        alive.__contains__,
+        former=lambda partition: (),
     )
     workers.add(worker)
     return workers, worker

@@ -38,7 +38,9 @@ class Healed:
         )
         peer.on_epoch = lambda epoch: transition.wake()
         workers.add(transition)
-        eviction = self.workers[peer.id] = Eviction(peer.replica, self.seen, self.after_s)
+        eviction = self.workers[peer.id] = Eviction(
+            peer.replica, self.seen, self.after_s, host_of=lambda member: ""
+        )
         workers.add(eviction)
         return eviction
 

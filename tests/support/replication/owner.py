@@ -29,7 +29,7 @@ class Owner:
         """Start the owner on its disk, as after a restart."""
         self.env = SimEnv(self.loop, "owner", "owner")
         self.rows = SimRows(self.disk, self.env, random.Random(1), Story(self.loop.time))
-        self.acceptor = Acceptor(self.rows, self.env.now)
+        self.acceptor = Acceptor(self.rows, self.env.now, may_lack=lambda key: False)
 
     def crash(self) -> None:
         """Lose power and restart. Only committed rows remain."""

@@ -35,7 +35,11 @@ def purging(
         running = Workers(peer.env, peer.replica.notes, peer.replica.throttle)
         running.add(purge)
         epoch = lambda r=replica: r.epochs.current  # noqa: E731
-        running.add(AntiEntropy(peer.env, peer.id, replica.copies, epoch, replica.may_be_alive))
+        running.add(
+            AntiEntropy(
+                peer.env, peer.id, replica.copies, epoch, replica.may_be_alive, former=lambda partition: ()
+            )
+        )
         workers[peer.id] = purge
     return workers
 

@@ -39,6 +39,7 @@ from tools.lab.sim.machine.disk import SimDisk, SimRows
 from tools.lab.sim.machine.env import SimEnv
 from tools.lab.sim.machine.loop import VirtualLoop
 from tools.lab.sim.machine.network import SimNetwork
+from tools.lab.sim.machine.stand_ins import LONE_MACHINE, NoRootSeal
 from tools.lab.sim.machine.story import Story
 
 POWER = 8
@@ -132,8 +133,10 @@ class Peer:
             self._missed,
             lambda: self.on_level(),
         )
+        self.siblings: set[str] = set()
+        machine = replace(LONE_MACHINE, siblings=lambda: self.siblings)
         link = world.network.link(self.id, self.env)
-        self.replica = Replica(self.env, link, self.rows, self.id, listeners)
+        self.replica = Replica(self.env, link, self.rows, self.id, listeners, machine, NoRootSeal())
         if self.is_earlier:
             run_earlier_release(self.replica, world.network, world.floor)
         elif world.probation_s is not None:

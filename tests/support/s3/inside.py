@@ -24,10 +24,10 @@ from peer.gateway.s3.context import S3Context
 from peer.gateway.s3.routes import KINDS
 from peer.gateway.s3.server import S3Server
 from peer.objects.callers import as_system
-from peer.objects.store import Objects
 from peer.replication.value import payload_of
 from peer.services.notifications.targets import Target, Targets
 from tests.support.accounts.world import accounts_of
+from tests.support.bare_parts import always_healthy, bare_objects, no_master
 from tests.support.replication.chunks import Store
 from tests.support.replication.world import SimPeers, ring_of
 
@@ -90,8 +90,8 @@ class Wire(asyncio.Transport):
 class SimS3:
     """A cluster, with the S3 port of its first peer. Its event loop runs only during calls of its methods."""
 
-    def __init__(self, domain: str = "", peers: int = 1) -> None:
-        self._domain = domain
+    def __init__(self, domain: str = "", peers: int = 1, *, has_quotas: bool = False) -> None:
+        self._domain, self._has_quotas = domain, has_quotas
         self.world = SimPeers(peers)
         self.loop = self.world.loop
         self.loop.run_in_executor = _at_once  # type: ignore[assignment,method-assign]
@@ -104,8 +104,9 @@ class SimS3:
         await asyncio.gather(*(peer.start(epoch) for peer in peers))
         self.stores = [Store(peer) for peer in peers]
         peer, store = peers[0], self.stores[0]
-        self.objects = Objects(peer.replica, store.chunks, store.pool)
-        accounts = accounts_of(peer)
+        accounts = self.accounts = accounts_of(peer)
+        quotas = accounts.quotas if self._has_quotas else None
+        self.objects = bare_objects(peer.replica, store.chunks, store.pool, quotas=quotas)
         no_webhooks: Any = None  # no worker runs that would send events
         self._targets = Targets(peer.replica, accounts.sealer, no_webhooks)
         context = S3Context(
@@ -116,6 +117,8 @@ class SimS3:
             requests=Requests("s3", KINDS),
             domain=self._domain,
             sites=Sites(SITES, frozenset({"files.test"}), self._domain),
+            health=always_healthy,
+            encrypt=no_master,
         )
         server = S3Server(context)
         self._http = HttpServer(server.handle, server._refuse, access_log=None)

@@ -87,8 +87,15 @@ class Machines:
         self.env, self.is_member, self._now_s = self, True, 0.0
         self.identity = SimpleNamespace(confirmed=True, boot=1)
         self.epochs = SimpleNamespace(current=self.epoch, fenced=False, earlier=SimpleNamespace(tables=[]))
-        self.preference = Preference(self, self.me, lambda member: True)  # type: ignore[arg-type]
-        self.view = ClusterView(self, lambda: self, lambda: self._report(self.me), "1")  # type: ignore[arg-type]
+        self.preference = Preference(self, self.me, lambda member: True, round_trip_s=lambda member: 0.0)  # type: ignore[arg-type]
+        self.view = ClusterView(
+            self,
+            lambda: self,
+            lambda: self._report(self.me),
+            "1",
+            counters=lambda: self._report(self.me),
+            widened_deny_buckets=list,
+        )  # type: ignore[arg-type]
 
     def member(self, name: str) -> Member:
         return next(one for one in self.epoch.everybody if name in (one.name, one.id))

@@ -78,7 +78,7 @@ def main() -> None:
     for sync in ("data", "directory"):
         if f"--no-{sync}-sync" in switches:
             leave_out(sync)
-    files = ChunkFiles(directory / "segments", options=ChunkOptions(limits=LIMITS))
+    files = ChunkFiles(directory / "segments", options=ChunkOptions(limits=LIMITS), may_sum=lambda: True)
     files.open(chunk_rows(rows), lambda *lost: acknowledge(f"lost {lost}"))
     acknowledge("ready")
     workers = [threading.Thread(target=work, args=(rows, files, n, threads, count)) for n in range(threads)]

@@ -36,11 +36,13 @@ class Owner:
         self.learns = True
         self.env = LoopEnv(loop)
         self.rows = SqliteRows(directory / "atoll.db", loop)
-        self.files = ChunkFiles(directory / "segments", options=ChunkOptions(limits=limits))
+        self.files = ChunkFiles(
+            directory / "segments", options=ChunkOptions(limits=limits), may_sum=lambda: True
+        )
         self.files.open([], lambda *_: None)
-        self.disk = DiskThreads(self.files, loop)
+        self.disk = DiskThreads(self.files, loop, after_loop_read=lambda: None)
         self.pool = BufferPool(2, chunk_bytes=1 << 20)
-        hints = Hints(self.env, self.rows, 1 << 30)
+        hints = Hints(self.env, self.rows, 1 << 30, at_end=lambda key, callback: None)
         self.store = ChunkStore(self.env, self.rows, self.disk, self.replica, self.pool, hints)
         self.service = BulkService(loop, self.replica, self.store, self.files, self.pool)
         self.abandoned = 0

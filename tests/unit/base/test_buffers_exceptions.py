@@ -24,7 +24,7 @@ from peer.objects.encryption.masters import Masters
 from peer.objects.store import Objects
 from peer.replication.copying.reconcile import Pulled
 from peer.replication.fragments.names import fragment_name
-from peer.replication.healing.chunksync import ChunkDataset
+from tests.support.bare_parts import bare_dataset, bare_objects
 from tests.support.replication.chunks import LARGE, Store
 from tests.support.replication.fragments import DATA, NAME, by_seat, discard, rebuild, set_code
 from tests.support.replication.world import SimPeers
@@ -81,7 +81,7 @@ def among_peers(operation: str) -> Story:
 
     async def prepare() -> tuple[list[Store], Objects, bytes]:
         stores = [Store(one) for one in world.peers]
-        objects = Objects(
+        objects = bare_objects(
             world.peers[0].replica, stores[0].chunks, stores[0].pool, masters=Masters([bytes(32)])
         )
         await objects.keys.set_policy(True)
@@ -111,7 +111,7 @@ def among_peers(operation: str) -> Story:
             await objects.copies.copy(await objects.find("box", b"old"), "other", b"new")
         else:
             named: Any = None
-            chunks = ChunkDataset(first.peer.env, first.chunks, named, named, first.peer.replica.throttle)
+            chunks = bare_dataset(first.peer.env, first.chunks, named, named, first.peer.replica.throttle)
             key = first.chunks.store.key_of(missed) + b"attempt1"
             await chunks.fetch_reference(key, b"back", Pulled())
 

@@ -47,7 +47,7 @@ def test_the_address_book_is_stored_only_for_news_and_keeps_the_times_of_members
 
 
 def test_reads_ask_the_nearest_first_and_similar_ones_in_the_given_order() -> None:
-    preference = Preference(None, "m", lambda member: member != "x")
+    preference = Preference(None, "m", lambda member: member != "x", round_trip_s=lambda member: 0.0)
     times_s = {"a": 0.004, "b": LAN_S, "c": 0.04, "d": 0.055, "e": 0.2, "x": 0.01}
     preference.round_trip_s = times_s.__getitem__
     for owners, wanted in (("abm", "mab"), ("ba", "ba"), ("xedcmab", "mabdcex"), ("ecd", "cde")):
@@ -55,7 +55,7 @@ def test_reads_ask_the_nearest_first_and_similar_ones_in_the_given_order() -> No
 
 
 def test_polls_wait_longer_only_for_far_members() -> None:
-    preference, deadlines_s = Preference(None, "m", bool), []
+    preference, deadlines_s = Preference(None, "m", bool, round_trip_s=lambda member: 0.0), []
     preference.round_trip_s = {"a": LAN_S, "b": HOME_S}.__getitem__
     for member in "ab":
         preference.patient(lambda *call: deadlines_s.append(call[2]))(member, (), 1.0, print)

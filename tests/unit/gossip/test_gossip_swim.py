@@ -57,7 +57,7 @@ class OneMember:
 
     def __init__(self, others: int = 0, **config: Any) -> None:
         self.config = replace(Config(), **config)
-        self.swim = Swim(record(0), CLUSTER, self.config, random.Random(3), 0.0)
+        self.swim = Swim(record(0), CLUSTER, self.config, random.Random(3), 0.0, queue_s=lambda member: 0.0)
         self.clock = 0.0
         self.swim.learn(0.0, [encode_record(record(n)) for n in range(1, others + 1)])
 
@@ -276,7 +276,7 @@ def test_a_member_that_believes_an_accusation_repeats_it_to_the_suspect() -> Non
     said = bench.wait(3.9)
     assert [(to, m) for to, m in said if m == claim] == [(record(1).address, claim)] * 3
     accused = OneMember(1)
-    accused.swim = Swim(record(1), CLUSTER, accused.config, random.Random(1), 0.0)
+    accused.swim = Swim(record(1), CLUSTER, accused.config, random.Random(1), 0.0, queue_s=lambda member: 0.0)
     ((_, answer),) = [item for item in accused.hear(claim, sender=0) if type(item[1]) is Alive][:1]
     bench.hear(answer)
     assert bench.state(1) == ALIVE
@@ -456,7 +456,7 @@ def test_a_leaving_member_announces_it_and_stops_probing_and_refuting() -> None:
 def test_exchanges_make_two_members_agree() -> None:
     """Goal: after one request and its reply, both members have the newer of each other's beliefs."""
     one, two = OneMember(3), OneMember(0)
-    two.swim = Swim(record(9), CLUSTER, two.config, random.Random(9), 0.0)
+    two.swim = Swim(record(9), CLUSTER, two.config, random.Random(9), 0.0, queue_s=lambda member: 0.0)
     one.hear(Claim(LEFT, member_id(2), 1, 0, member_id(2)), Claim(SUSPECT, member_id(3), 1, 0, member_id(1)))
     two.hear(alive(5), alive(1, incarnation=4))
     reply = one.swim.serve(0.0, two.swim.join_request(0.0))
@@ -471,7 +471,7 @@ def test_a_death_learned_in_an_exchange_counts_only_as_a_suspicion() -> None:
     """Goal: a death learned in an exchange counts only as a suspicion, so that members beyond a healed partition can refute
     it."""
     one, two = OneMember(3), OneMember(3)
-    two.swim = Swim(record(9), CLUSTER, two.config, random.Random(9), 0.0)
+    two.swim = Swim(record(9), CLUSTER, two.config, random.Random(9), 0.0, queue_s=lambda member: 0.0)
     two.hear(alive(1), alive(0), Claim(DEAD, member_id(1), 1, 0, member_id(9)))
     two.hear(Claim(DEAD, member_id(0), 1, 0, member_id(9)))
     two.wait(HEARING_S)
@@ -537,7 +537,7 @@ def test_repeated_accusations_and_refutations_do_not_accumulate_timers() -> None
 )
 def test_datagrams_stay_under_1400_bytes(others: int, content: list[Message], seed: int) -> None:
     """Goal: every datagram, with records and names of any length, stays within DATAGRAM_BYTES when it is sealed."""
-    swim = Swim(largest_record(0), CLUSTER, Config(), random.Random(seed), 0.0)
+    swim = Swim(largest_record(0), CLUSTER, Config(), random.Random(seed), 0.0, queue_s=lambda member: 0.0)
     ring = Keyring([bytes(32)], CLUSTER, random.Random(seed).randbytes)
     swim.learn(0.0, [encode_record(largest_record(n)) for n in range(1, others)])
     clock = 0.0

@@ -22,10 +22,10 @@ from peer.objects.encryption.masters import Masters
 from peer.objects.heads import CHUNKS, ENABLED, MANIFEST, PACKED, PACKED_MANIFESTS, PIECES, Head
 from peer.objects.layout import Piece, Pieces, saved_in
 from peer.objects.references import NAMING
-from peer.objects.store import Objects
 from peer.objects.weights import saved_label, weigh
 from peer.replication.value import decode_row
 from peer.services.bucketsettings.table import COMPRESSION, Compressed
+from tests.support.bare_parts import bare_objects
 from tests.support.effort import examples
 from tests.support.objects.encrypted import CHUNK, OLD, SECRET, Encrypted, simulate
 from tests.support.objects.world import Body, configure
@@ -123,7 +123,7 @@ def compressing(
 
     async def run(it: Encrypted) -> None:
         it.all = [
-            Objects(
+            bare_objects(
                 one.peer.replica,
                 one.store.chunks,
                 one.store.pool,

@@ -14,8 +14,8 @@ from peer.objects.layout import named_in, names_in_head, names_in_manifest
 from peer.objects.multipart.completion import Claim
 from peer.objects.multipart.parts import PartRecord, UploadRows, upload_in
 from peer.objects.references import NAMING
-from peer.objects.store import Objects
 from peer.replication.chunks.rows import split_names
+from tests.support.bare_parts import bare_objects
 from tests.support.objects.uploading import BUCKET, CHUNK, CONTENT, KEY, Uploading
 from tests.support.objects.world import Body
 from tests.support.replication.chunks import Store, simulate_stores
@@ -34,7 +34,7 @@ class Tidy(Uploading):
         super().__init__(world, stores)
         self.peers: list[Collected] = collected(*stores, naming=NAMING)
         self.all = [
-            Objects(one.store.peer.replica, one.store.chunks, one.store.pool, garbage=one.garbage)
+            bare_objects(one.store.peer.replica, one.store.chunks, one.store.pool, garbage=one.garbage)
             for one in self.peers
         ]
         self.a, self.b, self.c = self.all

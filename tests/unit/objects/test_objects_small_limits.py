@@ -12,9 +12,9 @@ from peer.objects.encryption import bucketkeys
 from peer.objects.encryption.masters import fingerprint_of
 from peer.replication.chunks import coordinator
 from peer.replication.garbage import attempt_state, attempts
-from peer.replication.garbage.attempt_state import Naming
 from peer.replication.registers import scan
 from peer.services.moves.cutoff import cutoff_now
+from tests.support.bare_parts import bare_naming
 from tests.support.objects.encrypted import NEW, OLD, SHORT, Encrypted, simulate
 from tests.support.replication.collected import Collected
 from tests.support.replication.world import SPACE, error_of
@@ -83,7 +83,7 @@ def test_any_row_may_have_been_guessed_once_too_many_were(monkeypatch: pytest.Mo
         for row in rows:
             await peer.put(b"payload", row)
         await until(lambda: all(peer.holds(row) for row in rows))
-        states = Collected(it.stores[0], walks=False, naming=Naming(undecodable)).attempts
+        states = Collected(it.stores[0], walks=False, naming=bare_naming(undecodable)).attempts
         assert all(states.names(row, b"attempt") for row in rows)
         assert rows[-1] not in states.guessed and states.was_guessed(rows[-1])
 

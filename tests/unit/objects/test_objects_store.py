@@ -11,11 +11,11 @@ from atoll.errors import NotFound, UnknownOutcome
 from peer.objects.conditions import Conditions
 from peer.objects.heads import INLINE
 from peer.objects.listing import list_objects
-from peer.objects.store import Objects
 from peer.replication.chunks.rows import decode_reference
 from peer.replication.keys import GATE
 from peer.replication.messages import ACCEPT
 from peer.replication.registers.shard_gates import ShardGateRefused
+from tests.support.bare_parts import bare_objects
 from tests.support.objects.world import MANIFESTED, Body, objects_of, put, whole
 from tests.support.replication.chunks import LARGE, Store, simulate_stores
 from tests.support.replication.datasets import watch
@@ -58,7 +58,7 @@ def test_a_put_by_a_peer_that_remembers_the_old_bucket_reaches_the_new_one(conte
 
     async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         told = Told()
-        here, there = Objects(a.peer.replica, a.chunks, a.pool, garbage=told), objects_of(b)
+        here, there = bare_objects(a.peer.replica, a.chunks, a.pool, garbage=told), objects_of(b)
         await here.buckets.create("bucket")
         await put(here, b"old", b"known here")
         await there.delete("bucket", b"old")

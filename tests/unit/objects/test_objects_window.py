@@ -7,8 +7,8 @@ import random
 import pytest
 
 from peer.objects.encryption.masters import Masters
-from peer.objects.store import Objects
 from peer.replication.messages import CONFIRM
+from tests.support.bare_parts import bare_objects
 from tests.support.replication.chunks import Store, simulate_stores
 from tests.support.replication.world import SimPeers
 
@@ -27,7 +27,7 @@ class Body:
 @pytest.mark.parametrize("way", ["put", "unknown length", "part", "copy", "copied part"])
 def test_several_chunks_are_confirmed_with_one_message(way: str, chunks: int) -> None:
     async def scenario(world: SimPeers, first: Store, second: Store) -> None:
-        objects = Objects(first.peer.replica, first.chunks, first.pool, masters=Masters([bytes(32)]))
+        objects = bare_objects(first.peer.replica, first.chunks, first.pool, masters=Masters([bytes(32)]))
         await objects.keys.set_policy(True)
         size = chunks * objects.uploads.chunk_bytes
         for bucket in ("source", "box"):

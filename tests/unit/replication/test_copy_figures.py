@@ -18,7 +18,6 @@ from typing import Any
 import msgpack
 import pytest
 
-from peer.base.jobs.throttle import Throttle
 from peer.replication.copying.digests import LEAVES
 from peer.replication.copying.reconcile import Copies, Pulled
 from peer.replication.copying.registersync import RegisterDataset
@@ -29,6 +28,7 @@ from peer.replication.registers.acceptor import Acceptor
 from peer.replication.value import encode_row, wrap
 from peer.runtime.realenv import LoopEnv
 from peer.storage.sqlite import SqliteRows
+from tests.support.bare_parts import bare_throttle
 from tests.support.effort import few, only
 from tests.support.replication.world import ballot_at
 
@@ -46,9 +46,13 @@ class Node:
     def __init__(self, database: Path, loop: asyncio.AbstractEventLoop) -> None:
         self.env = LoopEnv(loop)
         self.rows = SqliteRows(database, loop)
-        self.acceptor = Acceptor(self.rows, loop.time)
-        self.dataset = RegisterDataset(self.env, self.rows, self.acceptor, self._settle)
-        self.copies = Copies(self.env, self, self._send, Throttle(self.env), self.rows)
+        self.acceptor = Acceptor(self.rows, loop.time, may_lack=lambda key: False)
+        self.dataset = RegisterDataset(
+            self.env, self.rows, self.acceptor, self._settle, plain=lambda key: True
+        )
+        self.copies = Copies(
+            self.env, self, self._send, bare_throttle(self.env), self.rows, is_far=lambda member: False
+        )
         self.copies.add(REGISTERS, self.dataset)
         self.other: Node | None = None
         self.wire_bytes = 0

@@ -43,7 +43,9 @@ def test_owners_are_asked_in_the_order_self_prompt_degraded_late_dead() -> None:
 
     async def scenario(world: SimPeers, a: Peer) -> None:
         dead: set[str] = set()
-        preference = Preference(a.env, "a", lambda member: member not in dead)
+        preference = Preference(
+            a.env, "a", lambda member: member not in dead, round_trip_s=lambda member: 0.0
+        )
         assert preference.order("dcba") == list("adcb")
         preference.degraded = frozenset("c")
         assert preference.order("dcba") == list("adbc")

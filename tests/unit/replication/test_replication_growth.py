@@ -21,17 +21,16 @@ from peer.objects.lifecycle import upkeep
 from peer.objects.lifecycle.rules import SETTING, Lifecycle
 from peer.objects.lifecycle.upkeep import Upkeep
 from peer.objects.references import NAMING
-from peer.objects.store import Objects
 from peer.replication.chunks.rows import decode_reference
 from peer.replication.env import durable
 from peer.replication.garbage import audit, garbage, purge
 from peer.replication.healing import antientropy
 from peer.replication.healing.service import Healing, HealingOptions
-from peer.replication.healing.storage import Storage
 from peer.replication.keys import OBJECT
 from peer.replication.messages import DROP, HELD
 from peer.replication.registers.coordinator import Assign
 from tests.support.accounts.world import accounts_of
+from tests.support.bare_parts import bare_objects, bare_storage
 from tests.support.objects.world import Body
 from tests.support.replication.chunks import CHUNK_BYTES, Store, simulate_stores
 from tests.support.replication.world import SimPeers
@@ -48,11 +47,13 @@ class Peer:
         replica, rows = store.peer.replica, store.peer.rows
         self.store, self.read = store, 0
         options = HealingOptions(garbage_after_s=1.0, garbage_every_s=HOUR_S, tombstone_age_s=HOUR_S)
-        storage = Storage(store.rows, store.files, store.pool)
-        self.healing = Healing(replica, store.chunks, storage, NAMING, lambda _: True, print, options)
+        storage = bare_storage(store.rows, store.files, store.pool)
+        self.healing = Healing(
+            replica, store.chunks, storage, NAMING, lambda _: True, print, options, host_of=lambda member: ""
+        )
         self.garbage = self.healing.garbage
-        self.objects = Objects(replica, store.chunks, store.pool, inline_max=4, garbage=self.garbage)
-        self.silent = Objects(replica, store.chunks, store.pool, inline_max=4)
+        self.objects = bare_objects(replica, store.chunks, store.pool, inline_max=4, garbage=self.garbage)
+        self.silent = bare_objects(replica, store.chunks, store.pool, inline_max=4)
         """Reports no garbage."""
         self.upkeep = Upkeep(replica, rows, self.objects, pass_every_s=HOUR_S, day_s=DAY_S)
         sweep = Sweep(

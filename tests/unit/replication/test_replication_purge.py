@@ -94,7 +94,7 @@ def test_a_write_during_the_purge_of_its_key_replaces_no_row(prepared: bool) -> 
         owner.crash()  # now the tombstone is only on the disk
         await owner.prepare(new, SPACE.row_key(b"other"))  # so that the next prepare needs no commit
         commits: list[tuple[bytes, bytes | None, bytes]] = []
-        owner.acceptor.on_commit = lambda *commit: commits.append(commit)
+        owner.acceptor.on_commit = [lambda *commit: commits.append(commit)]
         assert owner.acceptor.purge(partition_in(KEY), old, [(KEY, old)], lambda _: None) == 1
         if prepared:
             assert (await owner.prepare(new))[0] == OK

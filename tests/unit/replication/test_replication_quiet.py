@@ -20,9 +20,9 @@ from peer.replication.agreement import identity
 from peer.replication.env import durable
 from peer.replication.healing.antientropy import PASS_EVERY_S
 from peer.replication.healing.service import Healing, HealingOptions
-from peer.replication.healing.storage import Storage
 from peer.replication.keys import HISTORY, OBJECT, UPLOAD, partition_in
 from peer.replication.messages import COPY_DIGESTS, COPY_MARKS
+from tests.support.bare_parts import bare_storage
 from tests.support.objects.tended import UpkeepPeers
 from tests.support.replication.chunks import LARGE, Store, name_of, simulate_stores
 from tests.support.replication.world import KEY, SimPeers
@@ -41,8 +41,17 @@ class Quiet(UpkeepPeers):
         self.healing: list[Healing] = []
         options = HealingOptions(garbage_after_s=1.0, garbage_every_s=HOUR_S, tombstone_age_s=HOUR_S)
         for store, upkeep in zip(stores, self.upkeep, strict=True):
-            replica, storage = store.peer.replica, Storage(store.rows, store.files, store.pool)
-            healing = Healing(replica, store.chunks, storage, NAMING, lambda _: True, print, options)
+            replica, storage = store.peer.replica, bare_storage(store.rows, store.files, store.pool)
+            healing = Healing(
+                replica,
+                store.chunks,
+                storage,
+                NAMING,
+                lambda _: True,
+                print,
+                options,
+                host_of=lambda member: "",
+            )
             healing.begin(False)
             healing.workers.add(upkeep)
             healing.workers.add(Counting(replica))

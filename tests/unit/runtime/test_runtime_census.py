@@ -21,7 +21,7 @@ def test_each_row_is_counted_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(census, "ROWS_A_STEP", 4)
     with (tmp_path / "00000001.seg").open("wb") as segment:
         segment.truncate(64 << 20)
-    files = ChunkFiles(tmp_path)
+    files = ChunkFiles(tmp_path, may_sum=lambda: True)
     files.open((), print, newest=1)
 
     async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
@@ -30,7 +30,7 @@ def test_each_row_is_counted_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         await asyncio.sleep(1)
         store, keys = a.chunks.store, list(a.peer.disk.tables["chunks"])
         monkeypatch.setattr(a.files, "unnamed", files.unnamed)
-        counting = census.Census(a.peer.env, a.rows, files, store, 1)
+        counting = census.Census(a.peer.env, a.rows, files, store, 1, on_partition=AsyncMock())
         counting.begin()
         counting.step()
         for key in (keys[0], keys[5], keys[15]):
@@ -42,7 +42,6 @@ def test_each_row_is_counted_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
         await asyncio.sleep(1)
         assert files.counting and 0 < counting.status(a.peer.replica).part < 0.9
         monkeypatch.setattr(type(a.rows.cache), "cold", True)
-        counting.on_partition = AsyncMock()
         await counting.run(a.peer.replica.throttle)
         assert (files.counting, files.stats["live_count"], store.damaged) == (False, 17, 1)
         counting.on_partition.assert_any_await(store, int.from_bytes(keys[8][:2]))
@@ -61,7 +60,7 @@ def test_fragments_are_counted_once_beside_the_copies(
     monkeypatch.setattr(census, "ROWS_A_STEP", 4)
     with (tmp_path / "00000001.seg").open("wb") as segment:
         segment.truncate(1 << 20)
-    files = ChunkFiles(tmp_path)
+    files = ChunkFiles(tmp_path, may_sum=lambda: True)
     files.open((), print, newest=2)
 
     async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
@@ -70,7 +69,7 @@ def test_fragments_are_counted_once_beside_the_copies(
             key, extent = store.key_of(name), Extent(2 if at == 19 else 1, at << 12, len(name))
             a.peer.disk.tables[store.of(name).tables.chunks][key] = encode_chunk_row(key, LIVE, extent)
         monkeypatch.setattr(a.files, "unnamed", files.unnamed)
-        counting = census.Census(a.peer.env, a.rows, files, store, 1)
+        counting = census.Census(a.peer.env, a.rows, files, store, 1, on_partition=AsyncMock())
         counting.begin()
         assert store.fragments.find(names[19]) is None
         for name in names[10:12]:
@@ -92,8 +91,11 @@ def test_the_highest_id_is_believed_only_if_the_last_start_wrote_it(tmp_path: Pa
     """Goal (CENSUS-3): an earlier version may have run in between."""
 
     async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
-        files = ChunkFiles(tmp_path)
-        starts = [census.Census(a.peer.env, a.rows, files, a.chunks.store, boot) for boot in (1, 2, 3)]
+        files = ChunkFiles(tmp_path, may_sum=lambda: True)
+        starts = [
+            census.Census(a.peer.env, a.rows, files, a.chunks.store, boot, on_partition=AsyncMock())
+            for boot in (1, 2, 3)
+        ]
         assert starts[0].newest() is None
         await starts[0].keep_newest()
         assert (starts[1].newest(), starts[2].newest()) == (0, None)

@@ -8,9 +8,9 @@ from peer.runtime.changes import Changes
 
 
 def test_readiness_follows_deaths_and_returns_but_not_suspicions() -> None:
-    changes, everything, judged = Changes(), [], []
+    everything, judged = [], []
     replica = Mock(tag=0, preference=Mock(degraded=frozenset()))
-    changes.connect(Mock(), Mock(replica=replica), Mock(), Mock(), Mock())
+    changes = Changes(Mock(), Mock(replica=replica), Mock(), Mock(), Mock())
     changes.on_any.append(lambda: everything.append(state))
     changes.on_readiness.append(lambda: judged.append(state))
     states = ["alive", "suspect", "alive", "suspect", "dead", "alive", "left"]

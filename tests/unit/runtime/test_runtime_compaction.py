@@ -16,7 +16,6 @@ from blake3 import blake3
 
 from atoll.errors import Full, Unavailable
 from peer.base.buffers import Buffer
-from peer.base.jobs.throttle import Throttle
 from peer.replication.fragments.names import fragment_name
 from peer.runtime.compaction import Compaction, missing_bytes, wasteful
 from peer.storage import segmentdir, syscalls
@@ -24,6 +23,7 @@ from peer.storage.chunkfiles import ChunkFiles, ChunkOptions, Usage
 from peer.storage.records import Extent, pack_trailer
 from peer.storage.segments import MIB
 from peer.storage.syscalls import FileSystem
+from tests.support.bare_parts import bare_throttle
 from tests.support.storage.real_store import ROOMY, Owner, owner_in
 from tests.support.waiting import DEADLINE_S, until, wait_until
 
@@ -62,7 +62,7 @@ class Peer:
             owner.disk,
             owner.store,
             owner.pool,
-            Throttle(owner.env),
+            bare_throttle(owner.env),
             self.unreferenced.append,
             self.scrub,
             lambda: 0,
@@ -164,12 +164,12 @@ async def test_a_moved_record_without_references_is_handed_to_garbage_collection
 async def test_the_copy_is_synced_before_the_commit_and_the_original_released_after_it(peer: Peer) -> None:
     def commit(writes: Any, done: Any) -> None:
         events.append((peer.files.stats["syncs"], peer.store.is_locked(NAME), peer.is_released(original)))
-        assert beside in writes and peer.store.before_change.called
+        assert beside in writes and peer.store.before_change[0].called
         real_commit(writes, done)
 
     events: list[tuple[int, bool, bool]] = []
     real_commit, original, beside = peer.owner.rows.commit, peer.extents[NAME], ("meta", b"beside", b"")
-    peer.store.before_change, peer.store.beside_chunk = Mock(), lambda _: [beside]
+    peer.store.before_change, peer.store.beside_chunk = [Mock()], [lambda _: [beside]]
     with patch.object(peer.owner.rows, "commit", commit):
         assert await peer.compaction.step() and await peer.compaction.step()
     assert events == [(1, True, False)] and peer.is_released(original)
@@ -247,7 +247,7 @@ async def test_the_original_stays_if_the_commit_fails(peer: Peer) -> None:
 @with_peer
 async def test_the_original_stays_if_the_database_cannot_be_read(peer: Peer) -> None:
     await fails_and_is_tried_again(
-        peer, patch.object(peer.store, "before_change", side_effect=Unavailable("")), 1
+        peer, patch.object(peer.store, "before_change", [Mock(side_effect=Unavailable(""))]), 1
     )
 
 
@@ -310,7 +310,7 @@ def test_what_a_punch_has_not_freed_is_known_also_after_a_start(
 ) -> None:
     monkeypatch.setattr(syscalls, "_first_extent", lambda *_: (range(extent_bytes), 0))
     records = []
-    with closing(ChunkFiles(tmp_path, options=QUICK)) as files:
+    with closing(ChunkFiles(tmp_path, options=QUICK, may_sum=lambda: True)) as files:
         files.open([], Mock())
         for _ in range(2):
             records.append((name := blake3(bytes(5000)).digest(), files.append(Buffer(MIB), 5000, name)))
@@ -318,7 +318,7 @@ def test_what_a_punch_has_not_freed_is_known_also_after_a_start(
         files.unnamed(records.pop(0)[1])
         wait_until(lambda: files.usage()[1].punched)
         assert files.usage() == {1: Usage(16384, 8192, 8192, freed, True, False)}
-    with closing(ChunkFiles(tmp_path, options=QUICK)) as files:
+    with closing(ChunkFiles(tmp_path, options=QUICK, may_sum=lambda: True)) as files:
         files.open(records, Mock())
         assert files.usage() == {1: Usage(16384, 8192, 8192, freed, True, True)}
 
@@ -370,7 +370,7 @@ def test_the_file_systems_own_data_is_not_missing_space() -> None:
 
 def test_no_segment_is_offered_for_compaction_while_some_are_kept(tmp_path: Path) -> None:
     """REJOIN-2: the originals of the copied records could not be freed."""
-    with closing(ChunkFiles(tmp_path, options=QUICK)) as files:
+    with closing(ChunkFiles(tmp_path, options=QUICK, may_sum=lambda: True)) as files:
         files.open([], Mock())
         files.named(files.append(Buffer(MIB), 5000, blake3(bytes(5000)).digest()))
         files.keep_below(2)

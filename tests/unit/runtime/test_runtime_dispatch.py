@@ -14,14 +14,13 @@ from hypothesis import strategies as st
 from atoll.errors import AtollError, ProtocolError
 from peer.replication import messages as m
 from peer.replication.env import Reply
-from peer.replication.garbage.attempt_state import Naming
 from peer.replication.healing.service import Healing, HealingOptions
-from peer.replication.healing.storage import Storage
 from peer.replication.keys import OBJECT, Space, gate_key_of
 from peer.replication.registers.shard_gates import OPEN, gate_payload
 from peer.replication.value import wrap
 from peer.runtime.dispatch import answer
 from peer.runtime.realenv import LoopEnv
+from tests.support.bare_parts import bare_naming, bare_storage
 from tests.support.effort import examples
 from tests.support.replication.chunks import Store
 from tests.support.replication.world import (
@@ -192,15 +191,16 @@ def serve_all(peer: Peer) -> None:
     """Have this peer also answer messages about chunks and healing."""
     store = Store(peer)
     files: Any = store.files
-    storage = Storage(peer.rows, files, store.pool)
+    storage = bare_storage(peer.rows, files, store.pool)
     Healing(
         peer.replica,
         store.chunks,
         storage,
-        Naming(lambda row, payload: payload),
+        bare_naming(lambda row, payload: payload),
         peer.replica.may_be_alive,
         lambda why: None,
         HealingOptions(),
+        host_of=lambda member: "",
     )
 
 

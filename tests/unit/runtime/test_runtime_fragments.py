@@ -80,13 +80,15 @@ async def confirm(owner: Owner, *references: tuple[int, int, bytes]) -> Any:
     """The answer to ADD_FRAGMENT_REFS for (k, index, attempt) of the chunk."""
     answer = owner.env.future()
     listed = tuple((k, index, NAME, attempt, BACK) for k, index, attempt in references)
-    Holder(owner.store).on_add_refs(messages.AddFragmentRefs(TAG, listed), answer.set_result)
+    Holder(owner.store, located=lambda name: None).on_add_refs(
+        messages.AddFragmentRefs(TAG, listed), answer.set_result
+    )
     return await answer
 
 
 def locate(owner: Owner, name: bytes) -> Any:
     answers: list[Any] = []
-    Holder(owner.store).on_locate(messages.Locate(TAG, name), answers.append)
+    Holder(owner.store, located=lambda name: None).on_locate(messages.Locate(TAG, name), answers.append)
     return answers[0][1]
 
 
@@ -244,7 +246,7 @@ def test_a_chunk_that_looks_like_a_fragment_is_never_taken_for_one(tmp_path: Pat
 
 
 def test_only_the_coder_passes_the_capacity_and_further_where_it_will_free_space(tmp_path: Path) -> None:
-    """Goal (SEG-11): a record takes 20 KiB, and the floor is four of them."""
+    """Goal (SEG-11): the chunk takes 44 KiB with its sums, a fragment 20 KiB, and the floor is four fragments."""
 
     async def story(owner: Owner) -> None:
         assert await owner.receive(CHUNK) == (OK,)
@@ -253,7 +255,7 @@ def test_only_the_coder_passes_the_capacity_and_further_where_it_will_free_space
         assert answers == [(OK,), (OK,), (IS_FULL,)]
         assert [await send_other(owner, 2, index, by_coder=True) for index in (0, 1)] == [(OK,), (IS_FULL,)]
 
-    play(tmp_path, story, Limits(floor=80 << 10, capacity=40 << 10, smallest=MIB, least=MIB))
+    play(tmp_path, story, Limits(floor=80 << 10, capacity=44 << 10, smallest=MIB, least=MIB))
 
 
 def test_a_database_gets_the_tables_of_fragments_with_format_7(tmp_path: Path) -> None:

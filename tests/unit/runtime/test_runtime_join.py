@@ -208,7 +208,10 @@ def test_only_a_founder_sizes_its_buffers_by_the_configured_chunk_size(
             directory.write_cluster_keys([bytes(32)])
             peer = Peer(config, directory, asyncio.get_running_loop())
             await peer.stop()
-        sizes = {pool.name: pool.chunk_bytes for pool in (*peer._parts.sources.pools, peer._parts.bulk.seals)}
+        sizes = {
+            pool.name: pool.chunk_bytes
+            for pool in (*peer._parts.status.sources.pools, peer._parts.connections.bulk.seals)
+        }
         assert sizes.pop("parity") == sizes.pop("encoding") == parity_buffer_bytes(size)
         assert set(sizes.values()) == {size}
 
@@ -227,9 +230,9 @@ def test_a_peer_that_gets_a_ring_counts_its_usage_at_once(
             directory.write_cluster_keys([bytes(32)])
             peer = Peer(PeerConfig(data=tmp_path, found=True), directory, asyncio.get_running_loop())
             try:
-                me = replace(member(1), id=peer._parts.replica.me)
-                await peer._parts.replica.epochs.install(ring_of(me, member(2), member(3)))
-                await asyncio.wait_for(peer._parts.accounts.counting.rest(3600), 30)
+                me = replace(member(1), id=peer._parts.core.replica.me)
+                await peer._parts.core.replica.epochs.install(ring_of(me, member(2), member(3)))
+                await asyncio.wait_for(peer._parts.layer.accounts.counting.rest(3600), 30)
             finally:
                 await peer.stop()
 

@@ -23,9 +23,9 @@ def test_an_append_callback_that_raises_does_not_stop_the_others(
     results."""
 
     async def story() -> None:
-        files = ChunkFiles(tmp_path, options=ChunkOptions(limits=Limits(floor=0)))
+        files = ChunkFiles(tmp_path, options=ChunkOptions(limits=Limits(floor=0)), may_sum=lambda: True)
         files.open([], lambda *_: None)
-        disk = DiskThreads(files, asyncio.get_running_loop())
+        disk = DiskThreads(files, asyncio.get_running_loop(), after_loop_read=lambda: None)
         heard: list[Extent | AtollError] = []
         all_heard = asyncio.Event()
 
@@ -73,10 +73,10 @@ def test_a_fault_in_a_cached_read_reaches_the_caller_as_an_error(
     """Goal: a read on the loop that raises unexpectedly still calls `done`, which gives the buffer back."""
 
     async def story() -> None:
-        files = ChunkFiles(tmp_path)
+        files = ChunkFiles(tmp_path, may_sum=lambda: True)
         monkeypatch.setattr(files, "read_cached", lambda *_: 1 // 0)
         heard: list[int | AtollError] = []
-        DiskThreads(files, asyncio.get_running_loop()).read(
+        DiskThreads(files, asyncio.get_running_loop(), after_loop_read=lambda: None).read(
             Extent(1, 0, 100), bytes(32), Buffer(), heard.append
         )
         assert "ZeroDivisionError" in str(heard[0])

@@ -47,6 +47,7 @@ class _Doomed:
     def __init__(self, world: Fates) -> None:
         self.world, self.ended = world, asyncio.Event()
         self.fatal: AtollError | None = None
+        self.on_confirmed: list[object] = []
 
     def waits_for(self) -> list[str]:
         return []

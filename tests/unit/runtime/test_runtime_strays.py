@@ -41,7 +41,7 @@ def test_an_interrupted_adoption_goes_on_although_some_chunks_have_rows(tmp_path
             await owner.receive(NAMED)
             assert not is_adopting(owner.rows)
             await durable(owner.env, partial(owner.rows.commit, [meta.write(b"adopting", b"1")]))
-            parts = Mock(env=owner.env, rows=owner.rows, watermark=None)
+            parts = Mock(env=owner.env, disk=Mock(rows=owner.rows, watermark=None))
             with patch("peer.runtime.segment_check._compare") as compare:
                 await open_segments(parts, tmp_path / "segments", tmp_path / "atoll.db")
             compare.assert_awaited_once_with(parts, True, True)

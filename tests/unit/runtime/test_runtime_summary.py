@@ -57,7 +57,7 @@ CODE: dict[str, list[Any]] = {
 """By field of the summary, and for the journal: the code that decides its shape and meaning."""
 RECORDED_FORMAT = 1
 RECORDED = {
-    "held": "5671d227",
+    "held": "e57e7b4c",
     "segments": "87742928",
     "references": "142e8099",
     "fragments": "142e8099",

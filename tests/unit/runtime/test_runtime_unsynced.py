@@ -84,7 +84,7 @@ def test_copies_fragments_and_hints_share_one_sync_and_one_commit(tmp_path: Path
         writes.append(await write(owner, b"hinted", instead_of=member(2).id))
         assert syncs_and_commits(owner) == (0, 0) and owner.pool.stats.lent == 0
         assert not any(one.done.done() or owner.store.of(one.name).find(one.name) for one in writes)
-        owner.store.beside_chunk = lambda _: time.sleep(0.002) or []  # lets the database's writer run
+        owner.store.beside_chunk = [lambda _: time.sleep(0.002) or []]  # lets the database's writer run
         await flush(owner)
         assert all(one.done.result() is None and owner.store.of(one.name).find(one.name) for one in writes)
         await flush(owner)

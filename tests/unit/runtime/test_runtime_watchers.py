@@ -23,8 +23,8 @@ def simulate(story: Callable[[MagicMock], Awaitable[None]]) -> None:
     async def main() -> None:
         parts = MagicMock(env=LoopEnv(asyncio.get_running_loop()))
         parts.env.sleep = AsyncMock(wraps=parts.env.sleep)
-        parts.changes.on_readiness, parts.running.resigning, parts.healing.mirror.twin = [], None, None
-        parts.healing.release = AsyncMock(ring=Mock(members="abcd"))
+        parts.changes.on_readiness, parts.state.resigning, parts.core.healing.mirror.twin = [], None, None
+        parts.core.healing.release = AsyncMock(ring=Mock(members="abcd"))
         try:
             await story(parts)
         finally:
@@ -38,7 +38,7 @@ def test_a_peer_without_a_twin_looks_again_only_after_a_change() -> None:
         parts.env.spawn(Twin(parts, Mock(), MagicMock()).watch(), "twin")
         await asyncio.sleep(60.1)
         assert parts.env.sleep.call_count == 0
-        parts.healing.mirror.twin = Mock()
+        parts.core.healing.mirror.twin = Mock()
         with patch.object(Twin, "_advise") as advise:
             for listener in parts.changes.on_readiness:
                 listener()
@@ -53,8 +53,8 @@ def test_a_sound_disk_is_seldom_looked_at_and_a_failed_one_resigns_in_time(
     tmp_path: Path, fault: str, limit_s: float
 ) -> None:
     async def story(parts: MagicMock) -> None:
-        env, vitals = parts.env, Vitals(tmp_path / "rows", tmp_path, Mock())
-        parts.vitals, vitals.lag = vitals, Mock()
+        env, vitals = parts.env, Vitals(tmp_path / "rows", tmp_path)
+        parts.disk.vitals, vitals.lag = vitals, Mock()
         vitals._disks[0].start_test_write = Mock()
         resignation = Resignation(parts, None, Mock())  # its twin stands in
         resignation._resign = resign = Mock()
@@ -62,16 +62,16 @@ def test_a_sound_disk_is_seldom_looked_at_and_a_failed_one_resigns_in_time(
         env.spawn(resignation.watch(), "resignation")
         await asyncio.sleep(300)
         env.sleep.reset_mock()
-        parts.healing.release.prepare.reset_mock()
+        parts.core.healing.release.prepare.reset_mock()
         await asyncio.sleep(120.1)
-        assert env.sleep.call_count == parts.healing.release.prepare.call_count == 4
+        assert env.sleep.call_count == parts.core.healing.release.prepare.call_count == 4
         failed_s = env.now()
         if fault == "hangs":
             vitals.rows.silent = lambda: waited_s if (waited_s := env.now() - failed_s) >= SILENT_S else 0.0
         else:
             vitals.rows.refused(PermissionError(1, "refused"))
         await asyncio.sleep(limit_s - EVERY_S)
-        assert parts.running.resigning and not resign.called
+        assert parts.state.resigning and not resign.called
         await asyncio.sleep(2 * EVERY_S)
         resign.assert_called_with(hangs=fault == "hangs")
 

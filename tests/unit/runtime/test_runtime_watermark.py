@@ -113,7 +113,7 @@ def test_only_zeros_that_replace_bytes_cut_a_record_off(tmp_path: Path, copied: 
     payload = b"x" * 200_000 + bytes(200_000)
     record = pack_header(payload_name(memoryview(payload)), len(payload)) + payload
     (tmp_path / "00000001.seg").write_bytes(record[:copied].ljust(1 << 20, b"\0"))
-    files = ChunkFiles(tmp_path)
+    files = ChunkFiles(tmp_path, may_sum=lambda: True)
     assert files.is_cut_off(Extent(1, 0, len(payload)), files.zeros_from(1)) == (copied < 200_064)
     files.close()
 
@@ -122,9 +122,11 @@ SPARE_S, NOW_S = 100, 1_800_000_000
 
 
 async def started_keeper(owner: Owner, home: Path, now_s: int = NOW_S) -> tuple[WatermarkKeeper, Mock]:
-    parts = Mock(me=ME, rows=owner.rows, files=owner.files, watermark=watermark.read(home / "segments"))
+    parts = Mock(
+        me=ME, disk=Mock(rows=owner.rows, files=owner.files, watermark=watermark.read(home / "segments"))
+    )
     parts.env.wall_us.return_value = now_s * 10**6
-    parts.replica.identity.start, parts.replica.acceptor.watchers = (1, 1), []
+    parts.core.replica.identity.start, parts.core.replica.acceptor.watchers = (1, 1), []
     keeper = WatermarkKeeper(parts, Mock(segments_path=home / "segments", former_databases=list), SPARE_S)
     await keeper.begin()
     for _ in range(2):
@@ -139,7 +141,7 @@ def test_the_watermark_follows_registers_even_after_a_failure_but_no_bookkeeping
             await durable(owner.env, partial(owner.rows.commit, [meta.write(b"scrub", b"")]))
             await keeper._follow()
             assert watermark.read(tmp_path / "segments").sequence < owner.rows.sequence
-            for watcher in parts.replica.acceptor.watchers:
+            for watcher in parts.core.replica.acceptor.watchers:
                 watcher(Mock())
             with patch.object(watermark, "write", side_effect=OSError):
                 await keeper._follow()
@@ -163,7 +165,7 @@ def test_after_a_crash_the_last_chunks_are_freed_only_later(tmp_path: Path, end:
         async with owner_in(tmp_path) as owner:
             keeper, parts = await started_keeper(owner, tmp_path, NOW_S + SPARE_S - 1)
             ((_, extent),) = owner.files.scan(1, Buffer(4096))
-            assert owner.files.stray(extent) and 1 in parts.healing.scrub.unerased
+            assert owner.files.stray(extent) and 1 in parts.core.healing.scrub.unerased
             assert not owner.files._machine.has_dying and not owner.files.is_erased(extent)
             if end == "time":
                 parts.env.wall_us.return_value += 10**6
@@ -198,13 +200,13 @@ def test_a_restart_keeps_the_same_segments_for_a_former_database_and_searches_th
     tmp_path: Path, member: str, folders: int, kept: int
 ) -> None:
     """Only another return keeps the newer segments, too. The search frees what was deleted before the restart."""
-    parts = Mock(me=ME, watermark=Watermark(member, kept=7))
-    parts.files.unnamed_segments = list
-    parts.files.newest, parts.env.wall_us.return_value = 20, NOW_S * 10**6
-    parts.replica.identity.start, parts.replica.identity.confirmed = (1, 1), False
+    parts = Mock(me=ME, disk=Mock(watermark=Watermark(member, kept=7)))
+    parts.disk.files.unnamed_segments = list
+    parts.disk.files.newest, parts.env.wall_us.return_value = 20, NOW_S * 10**6
+    parts.core.replica.identity.start, parts.core.replica.identity.confirmed = (1, 1), False
     directory = Mock(segments_path=tmp_path, former_databases=lambda: [tmp_path / "lost"] * folders)
     directory.read_json.return_value = None
     asyncio.run(WatermarkKeeper(parts, directory, SPARE_S).begin())
-    assert not folders or parts.running.former_databases == [str(tmp_path / "lost")], "status knows at once"
-    parts.files.keep_below.assert_called_once_with(kept)
-    assert watermark.read(tmp_path).kept == kept and parts.healing.scrub.unerased == set(range(7))
+    assert not folders or parts.state.former_databases == [str(tmp_path / "lost")], "status knows at once"
+    parts.disk.files.keep_below.assert_called_once_with(kept)
+    assert watermark.read(tmp_path).kept == kept and parts.core.healing.scrub.unerased == set(range(7))

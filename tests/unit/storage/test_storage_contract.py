@@ -76,7 +76,7 @@ class FilesBench:
         self._directory = directory
         self._options = options
         self._buffer = Buffer(256 * KIB)
-        self.files = ChunkFiles(directory, options=options, fatal=unexpected)
+        self.files = ChunkFiles(directory, options=options, fatal=unexpected, may_sum=lambda: True)
         self._open((), False)
         for name in ("named", "abandon", "unnamed", "stray", "adopt", "adopted"):
             setattr(self, name, lambda *a, _name=name: getattr(self.files, _name)(*a))
@@ -114,7 +114,9 @@ class FilesBench:
         self, named: Sequence[tuple[bytes, Extent]], *, adopting: bool = False
     ) -> list[tuple[bytes, Extent, str]]:
         self.files.close()
-        self.files = ChunkFiles(self._directory, options=self._options, fatal=unexpected)
+        self.files = ChunkFiles(
+            self._directory, options=self._options, fatal=unexpected, may_sum=lambda: True
+        )
         return self._open(named, adopting)
 
     def damage(self, extent: Extent, at: int) -> None:

@@ -49,14 +49,17 @@ def test_segments_are_opened_only_in_threads(tmp_path: Path, monkeypatch: pytest
 
     async def main() -> None:
         loop, name = asyncio.get_running_loop(), payload_name(memoryview(b"chunk"))
-        with closing(ChunkFiles(tmp_path)) as files, BufferPool(1, name="test").take_blocking(0) as lease:
+        with (
+            closing(ChunkFiles(tmp_path, may_sum=lambda: True)) as files,
+            BufferPool(1, name="test").take_blocking(0) as lease,
+        ):
             files.open([], lambda *_: None)
             lease.fill(b"chunk")
             extent = files.append(lease.buffer, 5, name)
             files.named(extent)
             monkeypatch.setattr(monitor, "IDLE_S", 0.0)
             monkeypatch.setattr(SegmentDir, "readable", noting)
-            with closing(DiskThreads(files, loop)) as disk:
+            with closing(DiskThreads(files, loop, after_loop_read=lambda: None)) as disk:
                 assert not disk.peek(extent, name, lease.buffer, None)
                 disk.read(extent, name, lease.buffer, (read := loop.create_future()).set_result)
                 assert await read == 5

@@ -104,7 +104,10 @@ def test_appends_during_a_commit_share_a_sync(
     async def append() -> None:
         loop = asyncio.get_running_loop()
         results = [loop.create_future() for _ in range(4)]
-        with closing(DiskThreads(files, loop)) as threads, disk.rhythm.turn("commit"):
+        with (
+            closing(DiskThreads(files, loop, after_loop_read=lambda: None)) as threads,
+            disk.rhythm.turn("commit"),
+        ):
             for count, result in enumerate(results, 1):
                 threads.append(Buffer(1 << 20), size, bytes(32), result.set_result)
                 wait_in_line(disk, count if size > SMALL_BYTES else 1)
@@ -112,7 +115,9 @@ def test_appends_during_a_commit_share_a_sync(
 
     monkeypatch.setattr(rhythm, "MAX_TURN_S", DEADLINE_S)
     disk = disk_of(HARD_DISK_S)
-    with closing(ChunkFiles(tmp_path, options=ChunkOptions(ROOMY), monitor=disk)) as files:
+    with closing(
+        ChunkFiles(tmp_path, options=ChunkOptions(ROOMY), monitor=disk, may_sum=lambda: True)
+    ) as files:
         files.open([], lambda *_: None)
         asyncio.run(append())
         assert files.stats["syncs"] == 1

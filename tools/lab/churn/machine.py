@@ -170,7 +170,9 @@ class FleetMachine(PeerMachine):
             replica.epoch.order,
         )  # fmt: skip
         rng = random.Random(f"gossip {self.run.seed} {self.name} {self.starts}")
-        self.node = Node(self.index, Swim(me, CLUSTER, CONFIG, rng, air.now), None)
+        self.node = Node(
+            self.index, Swim(me, CLUSTER, CONFIG, rng, air.now, queue_s=lambda member: 0.0), None
+        )
         air.place(self.node)
         env.spawn(self._keep_company(env, self.node), "gossip company")
 

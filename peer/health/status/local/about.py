@@ -40,7 +40,7 @@ def about(sources: Sources) -> Report:
     # This property says why chunks are refused, if they are. It also measures the free space for `stats`, so it is first.
     why_full = sources.files.full
     separate_disk = database_disk(sources)
-    chunk_stats, rows, replica, running = sources.files.stats, sources.rows, sources.replica, sources.running
+    chunk_stats, rows, replica, state = sources.files.stats, sources.rows, sources.replica, sources.state
     pending, suspected_or_dead = sources.healing.pending, not_alive(sources)
     requests, pools = sources.requests, [pool.stats for pool in sources.pools]
     # The board is shared memory, on which the machine's supervisor (`atoll serve`) posts a notice for its peers.
@@ -49,7 +49,7 @@ def about(sources: Sources) -> Report:
     # This path is None unless the database is on another disk than the chunks.
     database_path = sources.directory.rows_apart
     if not (sources.chunks.store.damaged or sources.chunks.store.fragments.damaged):
-        running.lacked_chunks = False  # later damage is no sign of a wrong disk
+        state.lacked_chunks = False  # later damage is no sign of a wrong disk
     return {
         **watched(sources),
         **_machine(sources),
@@ -78,22 +78,22 @@ def about(sources: Sources) -> Report:
         },
         # The addresses at which this peer tries to reach them.
         "called_at": {member: sources.address_of(member) for member in suspected_or_dead},
-        "unreached": running.membership.links.unreached() if running.membership is not None else {},
-        "narrow": running.membership.links.narrow() if running.membership is not None else [],
-        "lossy": running.membership.links.lossy() if running.membership is not None else {},
+        "unreached": state.membership.links.unreached() if state.membership is not None else {},
+        "narrow": state.membership.links.narrow() if state.membership is not None else [],
+        "lossy": state.membership.links.lossy() if state.membership is not None else {},
         "round_trips_s": distances.to_report(
             replica.epoch.members, replica.preference.round_trip_s, suspected_or_dead
         ),
-        "forgetful": sorted(running.forgetful),  # members that have lost their databases
+        "forgetful": sorted(state.forgetful),  # members that have lost their databases
         "rolled_back": sorted(replica.identity.old_copies),  # members started from an old copy of their data
-        "former_databases": running.former_databases,
+        "former_databases": state.former_databases,
         "diverged": replica.diverged(),
-        "given_up": running.given_up,  # members that an operator has declared lost
-        "mirrors": running.mirrors,  # in a cluster of two disks: this one could continue alone
-        "resigning": running.resigning,  # its disk has failed, and it will exit
-        "dispensable": running.dispensable,  # its disk has failed, and the others can do without it
+        "given_up": sources.given_up,  # members that an operator has declared lost
+        "mirrors": state.mirrors,  # in a cluster of two disks: this one could continue alone
+        "resigning": state.resigning,  # its disk has failed, and it will exit
+        "dispensable": state.dispensable,  # its disk has failed, and the others can do without it
         **replica.raising.report(),
-        "dev": running.is_dev,
+        "dev": sources.is_dev,
         "arriving": ARRIVALS.expected(),  # peers that wait to be admitted
         "journal": list(sources.journal.newest),
         "wall_us": replica.env.wall_us(),
@@ -101,18 +101,18 @@ def about(sources: Sources) -> Report:
         "leap": replica.env.clocks.leap(),  # this key and the next describe jumps of that clock
         "setback": replica.env.clocks.setback(),
         "network": interface_of(replica.epoch.member(replica.me)),
-        "encryption": running.keys.info() if running.keys is not None else None,
-        "notifications": running.notifications(),
-        "alerts": running.alerts(),
-        "backups": running.backups(),
-        "is_loading_backups": running.is_loading_backups(),
-        "restore": running.restore(),
-        "losses": running.losses() | {"lacked_chunks": running.lacked_chunks},
-        "old_seals": running.old_seals(),  # a secret is still encrypted with a former cluster key
-        "damage": running.damage,
-        "damage_found_s": running.damage_found_s(),
+        "encryption": sources.keys.info(),
+        "notifications": sources.notifications(),
+        "alerts": sources.alerts(),
+        "backups": sources.backups(),
+        "is_loading_backups": sources.is_loading_backups(),
+        "restore": sources.restore(),
+        "losses": sources.losses() | {"lacked_chunks": state.lacked_chunks},
+        "old_seals": sources.old_seals(),  # a secret is still encrypted with a former cluster key
+        "damage": state.damage,
+        "damage_found_s": sources.damage_found_s(),
         "failing": FAILURES.latest(),
-        "growth": running.growth(),
+        "growth": sources.growth(),
         "space": space_report(sources, suspected_or_dead),
         "used_bytes": chunk_stats.get("live_bytes", 0) + database_bytes,
         "disk_bytes": sources.directory.total_bytes,
@@ -138,7 +138,7 @@ def about(sources: Sources) -> Report:
 def counters(sources: Sources) -> Report:
     """The part of the report from which the history of requests is made."""
     return {
-        "process": _process(sources.running.started_s),
+        "process": _process(sources.state.started_s),
         "requests": sources.requests.summary(),
         "durations": sources.requests.durations(),
     }
@@ -153,11 +153,10 @@ def activity(sources: Sources) -> object:
 
 def watched(sources: Sources) -> Report:
     """The part of the report that the peer itself checks regularly, to write its journal and to notice runs of errors."""
-    replica, running, chunks, healing = sources.replica, sources.running, sources.chunks, sources.healing
+    replica, state, chunks, healing = sources.replica, sources.state, sources.chunks, sources.healing
     requests, pools = sources.requests, [pool.stats for pool in sources.pools]
-    if running.upload_turns is not None:
-        pools.append(running.upload_turns.as_pool(UPLOAD_POOL))
-    lasting_errors = running.service.look(
+    pools.append(sources.upload_turns.as_pool(UPLOAD_POOL))
+    lasting_errors = state.service.look(
         time.monotonic(), failed=requests.answered(500), refused=requests.answered(503), pools=pools
     )
     database_disk = sources.vitals.rows
@@ -183,13 +182,13 @@ def watched(sources: Sources) -> Report:
 
 
 def _certificate(sources: Sources) -> Certificate | None:
-    running, me = sources.running, sources.replica.epoch.member(sources.replica.me)
-    if running.certificates is None:
+    state, me = sources.state, sources.replica.epoch.member(sources.replica.me)
+    if state.certificates is None:
         return None
-    certificate = running.certificates.info()
-    certificate["links_url"] = redacted(running.links_url)
-    if certificate["mode"] == "files" and me and running.membership is not None:
-        current_host = next((view.host for view in running.membership.members() if view.id == me.id), me.host)
+    certificate = state.certificates.info()
+    certificate["links_url"] = redacted(sources.links_url)
+    if certificate["mode"] == "files" and me and state.membership is not None:
+        current_host = next((view.host for view in state.membership.members() if view.id == me.id), me.host)
         if is_left_behind(certificate["names"], me.host, current_host):
             certificate["lacks"] = current_host  # the certificate is for a former address
     return certificate
@@ -215,7 +214,7 @@ def full_disk(why: str | None, rows: SqliteRows, separate: DatabaseDisk | None) 
 
 def not_alive(sources: Sources) -> dict[str, MemberView | None]:
     """The other members that gossip does not believe alive, suspects included, each with what gossip knows or None."""
-    membership, replica = sources.running.membership, sources.replica
+    membership, replica = sources.state.membership, sources.replica
     if membership is None:
         return {}
     views = {view.id: view for view in membership.members()}

@@ -47,7 +47,7 @@ class LoopLag:
 
     def __init__(
         self,
-        on_standstill: Callable[[Standstill], None] = lambda _: None,
+        on_standstill: Callable[[Standstill], None],
         now: Callable[[], float] = time.monotonic,
     ) -> None:
         self.on_standstill = on_standstill

@@ -1,6 +1,6 @@
 """References to the parts of one peer, from which its status report and its metrics read their figures.
 
-The peer fills them in when it starts. This module has no logic.
+This module has no logic.
 """
 
 from __future__ import annotations
@@ -53,50 +53,21 @@ class ClientCounts(Protocol):
 
 
 @dataclass(slots=True)
-class Running:
-    """The parts of a peer that are set or changed while it runs. Use them only on the event loop's thread."""
+class PeerState:
+    """What a peer finds out or starts after it was built. Use it only on the event loop's thread."""
 
     membership: Membership | None = None
     """The gossip service, which knows who is alive; None until this peer is in a ring."""
-    links_url: str = ""
-    """The base URL of the links that Atoll mails to users. It is reported with the certificate, so is set only with TLS."""
     certificates: Certificates | None = None
     """The TLS certificates for clients; None without TLS, and until this peer is in a ring."""
     damage: str = ""
     """What is wrong with the structure of the metadata database; "" if nothing is known to be."""
     lacked_chunks: bool = False
     """Whether the disk lacked chunks at the start, as an older or unfinished copy does, and has not healed since."""
-    keys: BucketKeys | None = None
-    is_dev: bool = False
-    """Whether `atoll dev` runs this peer."""
-
-    # Functions that return a part of the report. Their defaults return an empty value.
-    notifications: Callable[[], dict[str, Backlog]] = dict
-    """For each webhook that receives bucket events: how many events are queued here, and since when it refuses them."""
-    alerts: Callable[[], dict[str, AlertReport]] = dict
-    """For each receiver of alerts: what was last sent to it, and whether sending fails."""
-    backups: Callable[[], list[BackupReport]] = list
-    is_loading_backups: Callable[[], bool] = bool
-    restore: Callable[[], RestoreReport | None] = lambda: None
-    losses: Callable[[], LossReport] = LossReport
-    """The damaged objects that no peer can repair."""
-    damage_found_s: Callable[[], list[int]] = list
-    """The last times at which this peer found damage on its disk, in seconds since 1970."""
-    growth: Callable[[], list[Sample]] = list
-    """Daily samples of the bytes in the cluster, from which status forecasts when the disks will be full."""
-    sums: Callable[[], Sums | None] = lambda: None
-    """The running totals of object sizes in this peer's database."""
-    compaction: Callable[[], CompactionReport | None] = lambda: None
-    """The segments that wait to be rewritten."""
-    old_seals: Callable[[], bool] = bool
-    """Whether some stored secret is still encrypted ("sealed") with a former cluster key."""
-
     forgetful: set[str] = field(default_factory=set)
     """Members that lost their databases and asked to be admitted again."""
     former_databases: list[str] = field(default_factory=list)
     """The folders with databases of this peer's former ids, which stay until the operator removes them (REJOIN-2)."""
-    given_up: list[str] = field(default_factory=list)
-    """The members that an operator declared lost when running `atoll recover epoch` on this peer's directory."""
     mirrors: bool | None = None
     """Whether this peer mirrors all data, so that it could continue alone. None unless the whole cluster is two disks of
     one machine."""
@@ -109,7 +80,6 @@ class Running:
 
     service: ServiceMonitor = field(default_factory=ServiceMonitor)
     started_s: float = field(default_factory=time.monotonic)
-    upload_turns: Turns | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -117,28 +87,65 @@ class Sources:
     name: str
     """The peer's name as given in its options; "" if it is not given. `zone` likewise."""
     zone: str
+    is_dev: bool
+    """Whether `atoll dev` runs this peer."""
+    state: PeerState
+    board: Board | None
+    """None unless this peer runs under `atoll serve`."""
+    journal: Journal
+    requests: ClientCounts
+    memory_bytes: int = field(default_factory=memory.memory_bytes)
+
+    # The disk
     capacity_bytes: int
     """The most that this peer may hold (--capacity), or the size of its file system."""
     directory: DataDir
     rows: SqliteRows
     """The metadata database."""
     files: ChunkFiles
-    pools: tuple[BufferPool, ...]
     vitals: Vitals
+    rows_on_ssd: bool
+    shared_pool: Callable[[Path], str]
+    """Names the btrfs or the ZFS pool of a path; "" on other file systems."""
+    is_alone: Callable[[Path], bool]
+    """Whether a directory is all that its file system holds."""
+    compaction: Callable[[], CompactionReport | None]
+    """The segments that wait to be rewritten."""
+    damage_found_s: Callable[[], list[int]]
+    """The last times at which this peer found damage on its disk, in seconds since 1970."""
+
+    # The core
     replica: Replica
     """This peer's part in the replication of metadata. It also has the current ring."""
     chunks: Chunks
     healing: Healing
+    pools: tuple[BufferPool, ...]
     address_of: Callable[[str], tuple[str, int] | None]
     """Where a member's peer port is; None if that is not known."""
-    journal: Journal
-    requests: ClientCounts
-    running: Running
-    board: Board | None = None
-    """None unless this peer runs under `atoll serve`."""
-    memory_bytes: int = field(default_factory=memory.memory_bytes)
-    rows_on_ssd: bool = False
-    shared_pool: Callable[[Path], str] = lambda path: ""
-    """Names the btrfs or the ZFS pool of a path; "" on other file systems."""
-    is_alone: Callable[[Path], bool] = lambda path: False
-    """Whether a directory is all that its file system holds."""
+    given_up: list[str]
+    """The members that an operator declared lost when running `atoll recover epoch` on this peer's directory."""
+
+    # Objects, accounts and backups
+    keys: BucketKeys
+    upload_turns: Turns
+    links_url: str
+    """The base URL of the links that Atoll mails to users."""
+    sums: Callable[[], Sums | None]
+    """The running totals of object sizes in this peer's database."""
+    losses: Callable[[], LossReport]
+    """The damaged objects that no peer can repair."""
+    widened_deny_buckets: Callable[[], list[str]]
+    """The buckets whose access policy has become stricter through an upgrade."""
+    notifications: Callable[[], dict[str, Backlog]]
+    """For each webhook that receives bucket events: how many events are queued here, and since when it refuses them."""
+    backups: Callable[[], list[BackupReport]]
+    is_loading_backups: Callable[[], bool]
+    restore: Callable[[], RestoreReport | None]
+
+    # The cluster
+    old_seals: Callable[[], bool]
+    """Whether some stored secret is still encrypted ("sealed") with a former cluster key."""
+    alerts: Callable[[], dict[str, AlertReport]]
+    """For each receiver of alerts: what was last sent to it, and whether sending fails."""
+    growth: Callable[[], list[Sample]]
+    """Daily samples of the bytes in the cluster, from which status forecasts when the disks will be full."""

@@ -43,7 +43,7 @@ def space_report(sources: Sources, not_alive: Collection[str]) -> SpaceReport | 
         }
     except OSError:
         return None
-    sums = sources.running.sums()
+    sums = sources.sums()
     report: SpaceReport = {
         "content": content(sums, replica.me, not_alive, replica.env.wall_us()) if sums else None,
         "file_systems": file_systems,
@@ -62,7 +62,7 @@ def space_report(sources: Sources, not_alive: Collection[str]) -> SpaceReport | 
     explained = sum(stats[name] for name in ("live_bytes", "dying_bytes", "preallocated_bytes"))
     explained += sources.files.lately_punched_bytes + report["database"] + report["ballast"]
     is_alone = sources.is_alone(directory.segments_home)
-    if found := unexplained(of_chunks, explained, sources.running.compaction(), is_alone=is_alone):
+    if found := unexplained(of_chunks, explained, sources.compaction(), is_alone=is_alone):
         report["unexplained"] = {"bytes": found[0], "path": str(directory.segments_path), "cause": found[1]}
     return report
 

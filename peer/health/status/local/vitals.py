@@ -83,7 +83,7 @@ class Vitals:
     """One peer's own condition. It is given the paths of the metadata database (`rows`) and of the chunks (`segments`),
     and has a monitor of the same name for each. Call all methods on the event loop's thread."""
 
-    def __init__(self, rows: Path, segments: Path, listener: Listener) -> None:
+    def __init__(self, rows: Path, segments: Path) -> None:
         """Make one DiskMonitor, or two if the paths are on different file systems. Raises OSError if a directory is
         missing."""
         on_two_disks = rows.parent.stat().st_dev != segments.stat().st_dev
@@ -92,8 +92,9 @@ class Vitals:
         self._disks = [_Disk(self.rows, rows)]
         if on_two_disks:
             self._disks.append(_Disk(self.segments, segments))
-        self.lag = LoopLag(lambda _: listener.standstill())
-        self._listener = listener
+        self.rows.on_wanted.append(self.wake)
+        self.lag = LoopLag(self._stood_still)
+        self.listeners: list[Listener] = []
         self._flags: frozenset[str] = frozenset()
         self.failing = asyncio.Event()
         """Set while a disk is read-only or silent, as of the last `check`."""
@@ -109,16 +110,21 @@ class Vitals:
         return max(self.rows.silent(), self.segments.silent())
 
     def flag(self, states: Iterable[tuple[str, bool]]) -> None:
-        """Set or clear flags, given as pairs (flag, whether it is set), and notify the listener if any has changed. If
-        READ_ONLY or FULL is cleared, the listener's `writable` is called first."""
+        """Set or clear flags, given as pairs (flag, whether it is set), and notify the listeners if any has changed. If
+        READ_ONLY or FULL is cleared, their `writable` is called first."""
         flags = set(self._flags)
         for name, raised in states:
             (flags.add if raised else flags.discard)(name)
         if flags != self._flags:
             before, self._flags = self._flags, frozenset(flags)
-            if (before - flags) & {READ_ONLY, FULL}:
-                self._listener.writable()
-            self._listener.flags(self._flags)
+            for listener in self.listeners:
+                if (before - flags) & {READ_ONLY, FULL}:
+                    listener.writable()
+                listener.flags(self._flags)
+
+    def _stood_still(self, _: object) -> None:
+        for listener in self.listeners:
+            listener.standstill()
 
     def wake(self) -> dict[DiskMonitor, asyncio.Future[None]]:
         """Start a test write on each idle disk, and return the futures of these writes."""

@@ -47,13 +47,15 @@ BAD_ROWS = ("bad_rows", "bad_references")
 class Reporter:
     """Turns news and changes of one peer into entries of its journal. Call all methods on the event loop's thread."""
 
-    def __init__(self, journal: Journal, epoch: Epoch | None = None, me: str = "") -> None:
+    def __init__(
+        self, journal: Journal, epoch: Epoch | None = None, me: str = "", *, on_damage: Callable[[], None]
+    ) -> None:
         """`epoch` is the stored ring, with which the first change is compared. `me` is this peer's id."""
         self._journal = journal
         self._me = me
         self._repairs = RepairJournal(journal)
-        self.on_damage: Callable[[], None] = lambda: None
-        """A callback for when the disk has returned wrong bytes."""
+        self.on_damage = on_damage
+        """Called when the disk has returned wrong bytes."""
         self._states: dict[str, tuple[str, int]] = {}
         """For each member, its last known state in gossip and the number of its start."""
         self._epoch = epoch

@@ -150,7 +150,6 @@ class Quotas:
     def __init__(
         self, replica: Replica, usage: Usage, tenants: Tenants, users: Users, buckets: Buckets
     ) -> None:
-        """Also sets `usage.reserved`, so that this peer's answers about usage include its reservations."""
         self._replica = replica
         self._env = replica.env
         self._usage = usage
@@ -161,7 +160,6 @@ class Quotas:
         self._limits: OrderedDict[bytes, Limits] = OrderedDict()
         self._backoff_until_s = 0.0
         self.refused = {"bucket": 0, "tenant": 0, "user": 0}
-        usage.reserved = self._reserved
 
     async def of(
         self, bucket: Bucket, user: bytes, *, only_bucket: bool = False, rewinds: bool = False
@@ -200,7 +198,7 @@ class Quotas:
         if self._ledgers and not only_bucket:
             # Writes bypass the block of a lifted limit, so release it: it must not count if the limit returns.
             accounts = {b"b" + bucket.id, b"t" + bucket.tenant, b"u" + user}
-            self._reserved([*accounts - {quota.account for quota in limited}], tight=True)
+            self.reserved([*accounts - {quota.account for quota in limited}], tight=True)
         if rewinds:
             limited = [quota._replace(rewinds=True) for quota in limited]
         return Allowance(self, limited) if limited else None
@@ -290,7 +288,7 @@ class Quotas:
             ledger = self._ledgers[account] = Ledger()
         return ledger
 
-    def _reserved(self, accounts: Sequence[bytes], tight: bool) -> list[Amount]:
+    def reserved(self, accounts: Sequence[bytes], tight: bool) -> list[Amount]:
         """What this coordinator has reserved for each account. With `tight`, it releases first what no request uses."""
         totals = []
         for account in accounts:

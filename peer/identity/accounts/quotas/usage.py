@@ -75,14 +75,16 @@ class Usage:
     """Asks all peers for their sums, and answers the same question for this one. A *label* names the sums of one bucket
     or user (`peer.objects.weights`). An *account* names the bucket, tenant or user for which coordinators reserve room.
 
-    `Quotas` sets `reserved`, which returns this peer's reservations. With `tight`, peers first release their unused ones.
+    `reserved` returns this peer's reservations. With `tight`, peers first release their unused ones.
     """
 
-    def __init__(self, replica: Replica, counting: Counting, lacks: Callable[[], MissingRows]) -> None:
+    def __init__(
+        self, replica: Replica, counting: Counting, lacks: Callable[[], MissingRows], reserved: Reserved
+    ) -> None:
         self._replica = replica
         self._counting = counting
         self._lacks = lacks
-        self.reserved: Reserved = lambda accounts, tight: [NOTHING for _ in accounts]
+        self.reserved = reserved
         self.asked = 0
         """How often all peers were asked."""
         self._behind: frozenset[str] = frozenset()

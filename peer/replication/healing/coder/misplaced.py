@@ -74,7 +74,7 @@ class Misplaced:
         self._read = 0  # rows since the last pause
         self._began_s = 0.0
         for table in (store, store.fragments):
-            table.on_touch = partial(self._touched, table)
+            table.on_touch.append(partial(self._touched, table))
 
     def store_of(self, run: bytes) -> ChunkStore:
         return self._store if is_copies(run) else self._store.fragments

@@ -59,13 +59,13 @@ class Coder(Worker):
 
     def __init__(
         self, replica: Replica, chunks: Chunks, rows: RowStore, check_reference: Callable[[bytes, bytes], None],
-        is_missed: IsMissed, floor_bytes: int = 0,
+        is_missed: IsMissed, on_many: Callable[[], None], floor_bytes: int,
     ) -> None:  # fmt: skip
         super().__init__(replica.env)
         self._replica = replica
         self._chunks = chunks
         self._rows = rows
-        self.on_many: Callable[[], None] = lambda: None
+        self.on_many = on_many
         """Called after each step that made progress, while MANY items wait and the rows are not cached."""
         self._step_bytes = min(max(floor_bytes // 4, MIN_STEP_BYTES), MAX_STEP_BYTES)
         self.misplaced = Misplaced(replica, rows, chunks.store, self.wake)

@@ -83,9 +83,9 @@ class Pruner:
             await self._remember_run_time(now_us)
         self._retention, self._has_uncovered = pruning.horizon, False
         pruning.at_once = FOLDER_DELETIONS if is_local_folder else 1
-        pruning.spared = self._leader.witnesses
+        pruning.sparers.append(self._leader.witnesses)
         # If the target is too full for the mark, these are called in turn.
-        pruning.room_makers = (
+        pruning.room_makers += (
             partial(delete_all, store, [RESERVE]),
             partial(self._delete_old_claims, marks),
             self._inventory.delete_previous,

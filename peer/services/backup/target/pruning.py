@@ -33,9 +33,9 @@ class Pruning:
         self.horizon = horizon
         self.refused = 0
         """The number of deletes that the target refused, for example because of object lock."""
-        self.spared: Callable[[], Sequence[str]] = lambda: ()
-        """Returns the names of files that must not be deleted yet."""
-        self.room_makers: Sequence[Callable[[], Awaitable[None]]] = ()
+        self.sparers: list[Callable[[], Sequence[str]]] = []
+        """Each returns names of files that must not be deleted yet."""
+        self.room_makers: list[Callable[[], Awaitable[None]]] = []
         """Each frees space by deleting files that no restore needs. They are called in turn until the mark fits."""
         self.has_made_room = False
         self.at_once = 1
@@ -53,7 +53,7 @@ class Pruning:
             return 0
         await self._write_pruned_mark()
         for count, name in enumerate(names):
-            if name in self.spared():
+            if any(name in spared() for spared in self.sparers):
                 return count
             if not await try_delete(self._store, name):
                 self.refused += 1

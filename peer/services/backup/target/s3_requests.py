@@ -166,12 +166,14 @@ class Response(NamedTuple):
 class _Connector(aiohttp.TCPConnector):
     """Reports the TLS certificate of each connection. Asking the response would fail if it is short, and so already done."""
 
-    on_certificate: Callable[[Mapping[str, Any]], None]
+    def __init__(self, on_certificate: Callable[[Mapping[str, Any]], None], **options: Any) -> None:
+        super().__init__(**options)
+        self._on_certificate = on_certificate
 
     async def connect(self, *arguments: Any, **options: Any) -> Connection:
         connection = await super().connect(*arguments, **options)
         if connection.transport and (certificate := connection.transport.get_extra_info("peercert")):
-            self.on_certificate(certificate)
+            self._on_certificate(certificate)
         return connection
 
 
@@ -357,12 +359,12 @@ class BucketClient:
     def _get_session(self) -> aiohttp.ClientSession:
         if self._session is None:
             connector = _Connector(
+                self._note_expiry,
                 ssl=self._trust,
                 limit=0,  # callers limit their requests, and a wait for a connection would look like a slow store
                 resolver=self._resolver() if self._resolver else None,
                 socket_factory=self._create_socket,
             )
-            connector.on_certificate = self._note_expiry
             self._session = aiohttp.ClientSession(
                 connector=connector,
                 timeout=aiohttp.ClientTimeout(connect=CONNECT_S),

@@ -18,6 +18,7 @@ from peer.gateway.s3.context import S3Context
 from peer.gateway.s3.routes import KINDS
 from peer.gateway.s3.server import S3Server
 from tests.support.api.steps import no_objects
+from tests.support.bare_parts import always_healthy, no_master
 from tests.support.cluster.world import ClusterWorld
 from tests.support.s3.world import boto
 from tests.support.waiting import wait_until
@@ -36,6 +37,8 @@ def test_an_idle_connection_is_closed() -> None:
             targets=stand_in,
             limits=limits,
             requests=Requests("s3", KINDS),
+            health=always_healthy,
+            encrypt=no_master,
         )
         s3 = S3Server(context)
         port = await s3.start("127.0.0.1", 0)
@@ -76,7 +79,7 @@ def test_only_a_subdomain_of_the_configured_domain_names_a_bucket(host: str, buc
     stand_in: Any = None
     context = S3Context(
         objects=no_objects(), accounts=stand_in, replica=stand_in, targets=stand_in, limits=HttpLimits(),
-        requests=Requests("s3", KINDS), domain="S3.example.org",
+        requests=Requests("s3", KINDS), domain="S3.example.org", health=always_healthy, encrypt=no_master,
     )  # fmt: skip
     assert context.bucket_at(host) == bucket
     context.domain = ""

@@ -228,6 +228,7 @@ def test_a_member_that_advertises_a_host_name_is_reachable() -> None:
             on_change=lambda view: None,
             rng=random.Random(2),
             config=FAST,
+            on_superseded=lambda: None,
         )
         await named.start()
         town.members["localhost", port] = named

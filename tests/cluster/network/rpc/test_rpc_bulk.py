@@ -253,7 +253,7 @@ def test_progress_is_reported_while_bytes_move(run: Run, monkeypatch: pytest.Mon
     async def main() -> None:
         async with pair() as (a, b):
             told: list[str] = []
-            a.bulk.on_progress = told.append
+            a.bulk.on_progress = [told.append]
             payload = os.urandom(4 << 20)
             sending = asyncio.create_task(a.transfer(b.id, "put", payload=payload, silence_s=300))
             for _ in range(3):

@@ -173,13 +173,13 @@ def test_founders_with_master_keys_admit_nobody_before_encryption_is_on(
         with closing(DataDir.open(new[0].data)) as directory:
             peer = Peer(new[0], directory, asyncio.get_running_loop())
             parts, replies = peer._parts, list[Any]()
-            if owed := parts.keys.founding:
-                parts.replica.handle("", Join(0, 1, member(2), "", False), replies.append)
+            if owed := parts.layer.objects.keys.founding:
+                parts.core.replica.handle("", Join(0, 1, member(2), "", False), replies.append)
                 assert isinstance(replies[0], Unavailable) and "being founded" in str(replies[0])
-                await parts.replica.begin()
-                await parts.replica.confirm()
+                await parts.core.replica.begin()
+                await parts.core.replica.confirm()
                 await peer._turn_on_encryption()
-                assert (policy := await parts.keys.policy()) and policy.new_buckets
+                assert (policy := await parts.layer.objects.keys.policy()) and policy.new_buckets
             await peer.stop()
         return owed
 

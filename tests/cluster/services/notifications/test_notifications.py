@@ -27,7 +27,6 @@ from peer.objects.callers import CALLER, ROOT, acting_for, as_system
 from peer.objects.events import CLIENT, DONE, UNCONFIRMED, Event, column_of, events_space
 from peer.objects.heads import ENABLED
 from peer.objects.notifications import Rule
-from peer.objects.store import Objects
 from peer.replication.ballot import ceiling
 from peer.replication.messages import ACCEPT, NO_GATE
 from peer.replication.registers import scan
@@ -37,6 +36,7 @@ from peer.services.notifications.sender import KEPT_S, LANE_MOST, Sender
 from peer.services.notifications.targets import FRESH_S, Targets
 from peer.services.notifications.webhook import body_of, id_of
 from tests.support.accounts.world import CLUSTER_KEY
+from tests.support.bare_parts import bare_objects
 from tests.support.effort import only
 from tests.support.objects.told import ALL, Told
 from tests.support.objects.world import configure
@@ -127,7 +127,7 @@ class Sending(Told):
         peer.open()
         await peer.start()
         old, self.replicas[number] = self.all[number], peer.replica
-        self.all[number] = objects = Objects(peer.replica, old.chunks, old.pool)
+        self.all[number] = objects = bare_objects(peer.replica, old.chunks, old.pool)
         self.a, self.b, self.c = self.all
         targets = self.targets[number] = Targets(peer.replica, Sealer(CLUSTER_KEY), self.receiver)
         one = self.senders[number] = Sender(peer.replica, peer.rows, objects, targets)

@@ -43,8 +43,9 @@ def test_a_rate_is_shown_in_bytes_and_bits() -> None:
 
 
 def limited(peer: Peer, bytes_per_s: int) -> Bandwidth:
-    bandwidth = peer.replica.throttle.bandwidth = Bandwidth(peer.env)
-    bandwidth.is_remote = lambda member: member != "sibling"
+    bandwidth = peer.replica.throttle.bandwidth = Bandwidth(
+        peer.env, lambda member: member != "sibling", None
+    )
     bandwidth.change(bytes_per_s)
     return bandwidth
 

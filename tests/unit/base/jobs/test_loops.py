@@ -11,7 +11,6 @@ import pytest
 from atoll.errors import Unavailable
 from peer.base.failures import FAILURES
 from peer.base.jobs import loops
-from peer.base.jobs.throttle import Throttle
 from peer.base.jobs.workers import Worker, Workers
 from peer.base.machine import Board, Fitness, Shared
 from peer.gateway.http import sharing
@@ -19,6 +18,7 @@ from peer.runtime.core import Core
 from peer.runtime.notify import Supervisor
 from peer.runtime.peer import Peer
 from peer.runtime.realenv import LoopEnv
+from tests.support.bare_parts import bare_throttle
 from tests.support.waiting import until
 
 
@@ -72,7 +72,11 @@ def test_every_goes_on_after_any_error_and_counts_only_the_unexpected() -> None:
 
 def test_a_peer_starts_its_workers_once_although_its_confirmation_failed_at_first() -> None:
     async def scenario(env: LoopEnv) -> None:
-        peer = Mock(_loop=Mock(), _parts=Mock(changes=Mock(on_readiness=[Mock(side_effect=KeyError)])))
+        peer = Mock(
+            _loop=Mock(),
+            on_confirmed=[],
+            _parts=Mock(changes=Mock(on_readiness=[Mock(side_effect=KeyError)])),
+        )
         peer.confirmed = lambda: Peer.confirmed(peer)
         core = Mock(env=env, _start_workers=AsyncMock())
         core.replica.confirm = AsyncMock(side_effect=[KeyError("unforeseen"), None])
@@ -93,7 +97,7 @@ class Eager(Worker):
 def test_other_tasks_run_between_the_steps_of_a_worker() -> None:
     async def scenario(env: LoopEnv) -> None:
         worker = Eager(env)
-        Workers(env, Mock(load=lambda _, default: default), Throttle(env)).add(worker)
+        Workers(env, Mock(load=lambda _, default: default), bare_throttle(env)).add(worker)
         await asyncio.sleep(0)
         assert worker.done == 1
 

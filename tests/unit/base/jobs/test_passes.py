@@ -78,7 +78,14 @@ def test_anti_entropy_compares_again_what_it_had_compared_before_the_start(monke
     monkeypatch.setattr(antientropy, "BATCH", 1)
 
     async def scenario(world, a, b) -> None:
-        worker = AntiEntropy(a.env, a.id, a.replica.copies, lambda: a.replica.epoch, lambda _: True)
+        worker = AntiEntropy(
+            a.env,
+            a.id,
+            a.replica.copies,
+            lambda: a.replica.epoch,
+            lambda _: True,
+            former=lambda partition: (),
+        )
         await worker.step()
         a_pass, steps = worker.queue() + 1, 1
         worker.start()

@@ -109,7 +109,7 @@ def test_a_change_of_an_account_holds_at_once_on_the_siblings() -> None:
 
 def test_owners_of_the_own_zone_are_asked_first_unless_they_are_degraded() -> None:
     members: Any = [SimpleNamespace(id=name, zone=zone) for name, zone in zip("abcde", "11123", strict=True)]
-    preference = Preference(None, "a", lambda _: True)  # type: ignore[arg-type]
+    preference = Preference(None, "a", lambda _: True, round_trip_s=lambda member: 0.0)  # type: ignore[arg-type]
     preference.ring_changed(members)
     assert preference.order("edb") == list("bed") and preference.order("ebdca") == list("abced")
     preference.degraded = frozenset("ab")

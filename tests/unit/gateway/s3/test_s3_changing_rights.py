@@ -21,6 +21,7 @@ from peer.objects.heads import ACL
 from peer.objects.multipart.completion import Completion
 from peer.objects.rights import NONE
 from peer.objects.store import Objects
+from tests.support.bare_parts import bare_objects
 from tests.support.s3.inside import HOST, Answer, SimS3, request_of
 from tests.support.s3.valid import BODIES, S3Port, valid
 
@@ -38,7 +39,7 @@ def unrelated(number: int) -> Rights:
 
 def elsewhere(port: SimS3) -> Objects:
     """The same objects with caches of their own, as another peer has them."""
-    return Objects(port.world.peers[0].replica, port.stores[0].chunks, port.stores[0].pool)
+    return bare_objects(port.world.peers[0].replica, port.stores[0].chunks, port.stores[0].pool)
 
 
 @contextmanager

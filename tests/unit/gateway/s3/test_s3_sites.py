@@ -15,7 +15,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from peer.objects.metadata import REDIRECT
-from peer.objects.store import Objects
+from tests.support.bare_parts import bare_objects
 from tests.support.s3.inside import SITES, Answer, SimS3, request_of
 
 HOST = f"box.{SITES}"
@@ -252,7 +252,7 @@ def test_a_change_through_another_peer_holds_at_once() -> None:
     """Goal: no answer comes from cached settings, not even a redirect, for which no object is read."""
     with SimS3(peers=3) as port:
         begin(port)
-        other = Objects(port.world.peers[1].replica, port.stores[1].chunks, port.stores[1].pool)
+        other = bare_objects(port.world.peers[1].replica, port.stores[1].chunks, port.stores[1].pool)
         for site, target, expected in (
             ({"index": "a.css"}, "/", (404, None)),
             ({"redirect_all": {"host": "a.test"}}, "/docs/", (301, "http://a.test/docs/")),

@@ -25,7 +25,9 @@ def test_a_message_that_cannot_be_worded_passes_the_turn_on(monkeypatch: pytest.
     cluster.kill("m3")
     env: Any = SimpleNamespace(now=lambda: 0.0, wall_us=lambda: 1, spawn=lambda work, _: spawned.append(work))
     receiver: Any = SimpleNamespace(id="hook", send=None)
-    alerts = service.Alerts(env, None, SEALER, cluster.view, None, [receiver], None, times)  # type: ignore[arg-type]
+    alerts = service.Alerts(
+        env, None, SEALER, cluster.view, None, [receiver], None, times, set_flags=lambda flags: None
+    )  # type: ignore[arg-type]
     alerts._channels = {"hook": Channel(cluster.me, [SentRecord(), SentRecord()], 0.0, times)}
     monkeypatch.setattr(service, "compose_message", lambda *_: 1 / 0)
 
@@ -53,9 +55,13 @@ def test_a_start_keeps_what_was_sent_under_a_key_that_confirms_no_address(
 
     env: Any = SimpleNamespace(now=lambda: 0.0, spawn=lambda work, _: asyncio.create_task(work))
     notes: Any = SimpleNamespace(load=lambda *_: stored[-1], keep=keep)
-    view: Any = SimpleNamespace(peer=lambda: {"id": "me"}, polls=SimpleNamespace())
+    view: Any = SimpleNamespace(peer=lambda: {"id": "me"}, polls=SimpleNamespace(on_watcher=[]))
     for _start in range(2):
-        asyncio.run(service.Alerts(env, notes, SEALER, view, None, [receiver], None).watch())
+        asyncio.run(
+            service.Alerts(
+                env, notes, SEALER, view, None, [receiver], None, set_flags=lambda flags: None
+            ).watch()
+        )
         ((key, record),) = stored[-1].items()
         assert record == sent and receiver.id not in key and len(stored) == 2
 
@@ -72,6 +78,8 @@ def test_a_trial_message_says_nothing_about_health() -> None:
     for dead in (set(), {"m2-1", "m3-1"}):
         cluster: Any = Machines(1, 1, 1)
         cluster.dead = dead
-        alerts = service.Alerts(cluster, None, SEALER, cluster.view, None, [receiver], None)  # type: ignore[arg-type]
+        alerts = service.Alerts(
+            cluster, None, SEALER, cluster.view, None, [receiver], None, set_flags=lambda flags: None
+        )  # type: ignore[arg-type]
         assert asyncio.run(alerts.send_test()) == ""
     assert sent[0] == sent[1] and "m1-1" in sent[0].title

@@ -56,12 +56,13 @@ class Peers:
             me="one", epoch=epoch, owners_of=lambda partition: OWNERS,
             epochs=SimpleNamespace(current=epoch, fenced=False, earlier=SimpleNamespace(tables=[])),
             identity=SimpleNamespace(confirmed=True, boot=1), is_member=True, serve=lambda *_, **__: None,
-            send=self._send, env=self, preference=Preference(self, "", bool),
+            send=self._send, env=self, preference=Preference(self, "", bool, round_trip_s=lambda member: 0.0),
         )  # fmt: skip
         self.replica = replica
-        self.links = Links(None, None, None)  # type: ignore[arg-type]
+        self.links = Links(None, None, None, queue_s=lambda member: 0.0)  # type: ignore[arg-type]
         self.view = ClusterView(
-            replica, lambda: self, lambda: self.infos["one"], "1"  # type: ignore[arg-type]
+            replica, lambda: self, lambda: self.infos["one"], "1",  # type: ignore[arg-type]
+            counters=lambda: self.infos["one"], widened_deny_buckets=list,
         )  # fmt: skip
 
     def _send(self, member: str, message: Any, deadline_s: float, done: Any) -> None:

@@ -67,7 +67,10 @@ class HistoryPeers:
         self.dead.discard(one)
         self.peers[one] = Peer()
         replica: Any = SimpleNamespace(
-            me=one, env=self, send=self._send, preference=Preference(self, "", bool)
+            me=one,
+            env=self,
+            send=self._send,
+            preference=Preference(self, "", bool, round_trip_s=lambda member: 0.0),
         )
         replica.serve = lambda record, handler, votes: self.handlers.update({one: handler})
         self.views[one] = History(replica, self)  # type: ignore[arg-type]

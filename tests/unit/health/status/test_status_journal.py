@@ -85,7 +85,7 @@ def member(state: str, boot: int = 1) -> Any:
 def test_each_change_of_a_member_state_is_recorded_once() -> None:
     """Goal: each change of a member's state is recorded once. The first sight of a living member is not."""
     journal = Journal(Clock(), 1)
-    reporter = Reporter(journal)
+    reporter = Reporter(journal, on_damage=lambda: None)
     for view in (member("alive"), member("alive"), member("suspect"), member("suspect"), member("dead"),
                  member("alive", 2), member("alive", 3), member("left", 3)):  # fmt: skip
         reporter.member(view)
@@ -95,7 +95,7 @@ def test_each_change_of_a_member_state_is_recorded_once() -> None:
 
 def test_a_refutation_and_a_return_after_a_restart_are_told_apart() -> None:
     journal = Journal(Clock(), 1)
-    reporter = Reporter(journal)
+    reporter = Reporter(journal, on_damage=lambda: None)
     for view in (member("suspect"), member("alive"), member("suspect"), member("alive", 2)):
         reporter.member(view)
     assert [entry.message for entry in journal.since((0, 0), 10) if entry.code == "peer_alive"] == [
@@ -107,7 +107,7 @@ def test_a_refutation_and_a_return_after_a_restart_are_told_apart() -> None:
 def test_a_ring_change_is_recorded_with_its_purpose_and_its_completion() -> None:
     """Goal: the journal says what a change of the ring does, and when it is complete."""
     journal = Journal(Clock(), 1)
-    reporter = Reporter(journal)
+    reporter = Reporter(journal, on_damage=lambda: None)
     for ring in (FINAL, JOINT, completed(JOINT)):
         reporter.epoch(ring)
     first, joint, final = journal.since((0, 0), 10)
@@ -149,7 +149,9 @@ def test_an_idle_peer_is_looked_at_seldom_and_on_ticks(works: bool, pause_s: int
         await asyncio.sleep(0.3)
         with suppress(TimeoutError):
             async with asyncio.timeout(30):
-                await Reporter(Journal(Clock(), 1)).watch(env, info, loop.time if works else int)
+                await Reporter(Journal(Clock(), 1), on_damage=lambda: None).watch(
+                    env, info, loop.time if works else int
+                )
 
     with closing(loop):
         began_s = loop.time()
@@ -212,7 +214,7 @@ LOOKS: dict[str, tuple[list[dict[str, Any]], list[str]]] = {
 def test_each_change_of_a_peer_condition_is_recorded_once(what: str) -> None:
     """Goal: each change in a peer's condition is recorded once, and so is its end, however often the peer is checked."""
     journal = Journal(Clock(), 1)
-    reporter = Reporter(journal)
+    reporter = Reporter(journal, on_damage=lambda: None)
     looks, expected = LOOKS[what]
     for info in looks:
         reporter.check(info)
@@ -222,7 +224,7 @@ def test_each_change_of_a_peer_condition_is_recorded_once(what: str) -> None:
 def test_disk_faults_and_their_end_are_recorded_with_the_reason() -> None:
     """Goal: a failing disk and its recovery are recorded, with the known reason."""
     journal = Journal(Clock(), 1)
-    reporter = Reporter(journal)
+    reporter = Reporter(journal, on_damage=lambda: None)
     reporter.flags(frozenset({"slow"}), about(condition={"slow": {"operation": "fsync", "took_s": 3.0}}))
     reporter.flags(frozenset({"slow", "full", "read-only", "blocked"}), about(full="no room"))
     reporter.flags(frozenset(), about())
@@ -256,7 +258,7 @@ class JournalPeers:
             epoch=epoch,
             send=self._send,
             env=self,
-            preference=Preference(self, "", bool),
+            preference=Preference(self, "", bool, round_trip_s=lambda member: 0.0),
             serve=self._serve,
             me=self.ids[0],
         )

@@ -182,7 +182,7 @@ def test_an_idle_peer_writes_its_last_repairs_soon_and_then_rests() -> None:
     async def watch() -> None:
         with suppress(TimeoutError):
             async with asyncio.timeout(8):
-                await Reporter(journal, me="peer-1").watch(env, report, int)
+                await Reporter(journal, me="peer-1", on_damage=lambda: None).watch(env, report, int)
 
     with closing(loop):
         loop.run_until_complete(watch())

@@ -24,7 +24,8 @@ class Seen:
     """Vitals that record what they report."""
 
     def __init__(self, rows: Path, segments: Path) -> None:
-        self.vitals = Vitals(rows, segments, self)
+        self.vitals = Vitals(rows, segments)
+        self.vitals.listeners.append(self)
         self.told: list[frozenset[str]] = []
         self.writes = 0
 

@@ -19,6 +19,7 @@ from atoll.errors import AtollError, Denied, Invalid
 from peer.identity.accounts import providers
 from peer.identity.accounts.networks import Origin
 from peer.identity.accounts.providers import Rights, Rule, rights_of, subject_key
+from peer.identity.accounts.quotas.usage import MissingRows
 from peer.identity.accounts.records import (
     DISABLED,
     OPERATOR,
@@ -93,7 +94,13 @@ def test_a_network_has_a_limit_of_steps_that_sign_nobody_in(issuer: Provider) ->
     async def scenario(it: CatalogPeer) -> None:
         await trust(it, issuer, Rule(subject="*"))
         every = [
-            Accounts(peer.replica, it.accounts.sealer, Plain(), AccountOptions(sign_in_tries=1))
+            Accounts(
+                peer.replica,
+                it.accounts.sealer,
+                Plain(),
+                AccountOptions(sign_in_tries=1),
+                lacks=lambda: MissingRows(False, ()),
+            )
             for peer in it.world.peers
         ]
         flows = cycle([Oidc(it.replica, one).flow for one in every])
@@ -223,7 +230,12 @@ def test_all_that_comes_from_a_sign_in_lapses(then: str) -> None:
     """Goal (PROVIDER-2): also credentials in steady use, at another peer, and those from before the setting."""
 
     async def scenario(it: CatalogPeer) -> None:
-        here, there = it.accounts, Accounts(it.world.peers[1].replica, it.accounts.sealer, Plain())
+        here, there = (
+            it.accounts,
+            Accounts(
+                it.world.peers[1].replica, it.accounts.sealer, Plain(), lacks=lambda: MissingRows(False, ())
+            ),
+        )
         record = providers.Provider("id", "i", label="ID")
         await here.providers.put(record)
         user = await People(here).admit("i", "s", ["ann"], OWN)

@@ -23,6 +23,7 @@ from peer.objects.weights import bucket_label, user_label
 from peer.replication.messages import USAGE
 from tests.support.accounts.usage_world import Gateway, simulate_gateways
 from tests.support.accounts.world import accounts_of
+from tests.support.bare_parts import bare_objects
 from tests.support.objects.world import Body
 from tests.support.replication.world import SimPeers, error_of
 
@@ -38,7 +39,9 @@ class Limited(Gateway):
         """Have this peer obey the limits of usage."""
         self.accounts = accounts_of(self.peer)
         self.counting, self.usage = self.accounts.counting, self.accounts.usage
-        self.objects.obey(self.accounts.quotas)
+        self.objects = bare_objects(
+            self.peer.replica, self.store.chunks, self.store.pool, quotas=self.accounts.quotas
+        )
 
     async def limit(self, limits: Limits) -> None:
         """Set the limits of the bucket."""

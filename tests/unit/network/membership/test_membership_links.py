@@ -31,7 +31,7 @@ async def until(holds: Callable[[], object]) -> None:
 
 
 def loss_of(numbers: Iterable[int]) -> float | None:
-    measured = Links(None, None, random.Random(1))
+    measured = Links(None, None, random.Random(1), queue_s=lambda member: 0.0)
     measured._next({"a": (1, ("a", ""))})
     for number in numbers:
         measured.received("a", number)
@@ -68,7 +68,10 @@ def test_one_datagram_a_turn_is_enough_to_notice_loss_and_its_end(seed: int) -> 
                 return turn
         return WINDOW
 
-    a, b = Links(None, to_b, rng), Links(None, lambda _, number: a.received("b", number), rng)
+    a, b = (
+        Links(None, to_b, rng, queue_s=lambda member: 0.0),
+        Links(None, lambda _, number: a.received("b", number), rng, queue_s=lambda member: 0.0),
+    )
     assert turns_until(b.lossy) == len(sent) == WINDOW
     loss[0] = 0.3
     assert turns_until(b.lossy) < 20
@@ -85,7 +88,7 @@ def test_a_member_is_unreached_until_it_answers_or_starts_anew() -> None:
         return ProbeResult(member not in cut)
 
     async def play() -> None:
-        measured = Links(probe, lambda *_: None, random.Random(1))
+        measured = Links(probe, lambda *_: None, random.Random(1), queue_s=lambda member: 0.0)
         watching = asyncio.create_task(measured.watch(lambda: {name: (1, (name, "")) for name in "abc"}, int))
         await until(lambda: measured.unreached().keys() == cut)
         measured.changed("b", 1, lives=True)
@@ -104,7 +107,7 @@ class Wire:
     def __init__(self) -> None:
         self.narrow, self.took_s, self.padding, self.failures = "", 0.01, 0, 0
         self.members = {name: (1, (name[0], "")) for name in ("a1", "a2", "b1", "b2")}
-        self.links = Links(self.probe, self.links_received, random.Random(1))
+        self.links = Links(self.probe, self.links_received, random.Random(1), queue_s=lambda member: 0.0)
 
     def links_received(self, member: str, number: int | None) -> None:
         self.links.received(member, number)

@@ -121,7 +121,14 @@ def test_how_long_a_put_waits(
 ) -> None:
     async def scenario(world: SimPeers, store: Store, *_: Store) -> None:
         heard, ended = LastHeard(store.peer.env), []
-        load = Load(store.peer.env, heard, lambda _: sound, senders=4)
+        load = Load(
+            store.peer.env,
+            heard,
+            lambda _: sound,
+            senders=4,
+            is_local=lambda _: False,
+            is_far=lambda _: False,
+        )
         load.note_fastest_time(others_s)
         await asyncio.sleep(ago_s)
         began = world.now

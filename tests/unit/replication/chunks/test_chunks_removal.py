@@ -112,6 +112,7 @@ def test_a_report_about_another_record_of_the_chunk_does_not_change_its_row() ->
 
 def test_a_fallback_that_has_become_an_owner_keeps_a_delivered_chunk() -> None:
     async def story(a: Store) -> None:
-        a.chunks.hints.on_chunk_delivered(a.peer.id, KEY + FIRST)
+        for listener in a.chunks.hints.on_chunk_delivered:
+            listener(a.peer.id, KEY + FIRST)
 
     with_a_chunk(story)

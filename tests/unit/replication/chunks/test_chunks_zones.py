@@ -58,7 +58,7 @@ def slow_down(store: Store, link_s: Callable[[str], float]) -> None:
         bulk.link_s = link_s(member)
         transfer = call(member, *more)
         for tick in range(int(min(bulk.link_s, bulk.stuck_at_s) / 0.05)):
-            store.peer.env.call_later(tick * 0.05, lambda: transfer.ended or bulk.on_progress(member))
+            store.peer.env.call_later(tick * 0.05, lambda: transfer.ended or bulk.moved(member))
         return transfer
 
     bulk.call = slowly
@@ -325,7 +325,7 @@ def test_a_busy_owner_that_hangs_is_replaced_on_its_machine_while_another_is_dow
 def test_a_put_reports_progress_only_while_it_advances() -> None:
     async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         reports: list[float] = []
-        a.chunks.report_progress(lambda: reports.append(world.now))
+        a.chunks.on_put_progress.append(lambda: reports.append(world.now))
         slow_down(a, lambda member: 50)
         a.bulk.stuck_at_s, began_s = 40, world.now
         with pytest.raises(Unavailable):
@@ -382,12 +382,14 @@ def test_a_fallback_keeps_the_only_copy_on_a_second_machine() -> None:
         await a[0].put(LARGE)
         await asyncio.sleep(1)
         reference = b[1].chunks.store.key_of(name_of(LARGE)) + b"attempt1"
-        b[1].chunks.on_spare_copy = (spare := list[bytes]()).append
+        b[1].chunks.on_spare_copy = [(spare := list[bytes]()).append]
         for target, stays in ((a[0], True), (b[0], False)):
-            b[1].chunks.hints.on_chunk_delivered(target.peer.id, reference)
+            for listener in b[1].chunks.hints.on_chunk_delivered:
+                listener(target.peer.id, reference)
             await asyncio.sleep(1)
             assert b[1].holds(name_of(LARGE)) is stays
-        a[0].chunks.hints.on_chunk_delivered(a[1].peer.id, reference)
+        for listener in a[0].chunks.hints.on_chunk_delivered:
+            listener(a[1].peer.id, reference)
         await asyncio.sleep(1)
         assert a[0].holds(name_of(LARGE)), "an owner keeps its copy"
         assert spare == [reference[:-8]], "the collector looks at the copy that stayed"

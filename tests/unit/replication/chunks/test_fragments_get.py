@@ -59,7 +59,7 @@ def repairs_on(stores: tuple[Store, ...]) -> list[int]:
     told: list[int] = []
     for at, store in enumerate(stores):
         store.peer.replica.serve(Repair, store.chunks.on_repair)
-        store.chunks.on_bad_fragment = lambda name, source, at=at: told.append(at)  # type: ignore[misc]
+        store.chunks.on_bad_fragment = [lambda name, source, at=at: told.append(at)]  # type: ignore[misc]
     return told
 
 

@@ -95,8 +95,7 @@ def test_a_failed_or_cancelled_download_gives_back_its_buffers_and_its_share():
     ("is_cold", "length", "first"), [(True, LARGE, "abab"), (False, LARGE, "aaaa"), (True, 4096, "aaaa")]
 )
 def test_only_large_cold_reads_take_turns_among_the_prompt_disks_of_a_machine(is_cold, length, first):
-    spread = Spread(lambda member: member in "ab")
-    spread.is_cold = lambda: is_cold
+    spread = Spread(lambda member: member in "ab", lambda: is_cold)
     with spread.reading(["a"], length):
         pass
     with ExitStack() as reads:

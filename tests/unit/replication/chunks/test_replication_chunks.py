@@ -347,7 +347,7 @@ def test_unreadable_hints_stall_neither_a_fallback_copy_nor_its_delivery(kind: t
     async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         name, holder, told = name_of(SMALL), a.chunks.store, list[AtollError | None]()
         delivered: list[bytes] = []
-        holder.hints.on_chunk_delivered = lambda target, reference: delivered.append(reference)
+        holder.hints.on_chunk_delivered = [lambda target, reference: delivered.append(reference)]
         with damaged_page(a, "hints", kind):
             for number, target in enumerate((b, c), 1):
                 extent = Extent(1, number << 20, len(SMALL))

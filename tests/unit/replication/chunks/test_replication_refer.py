@@ -10,8 +10,8 @@ import pytest
 
 from atoll.errors import AtollError, Unavailable
 from peer.objects.heads import MANIFEST
-from peer.objects.store import Objects
 from peer.replication.messages import ADD_REF, ADD_REFS, OK, STORE_CHUNK
+from tests.support.bare_parts import bare_objects
 from tests.support.objects.world import MANIFESTED, Body
 from tests.support.replication.chunks import (
     BULK,
@@ -188,7 +188,7 @@ def test_a_put_that_moves_to_a_new_bucket_moves_no_bytes(content: bytes) -> None
     none twice."""
 
     async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
-        here, there = (Objects(one.peer.replica, one.chunks, one.pool) for one in (a, b))
+        here, there = (bare_objects(one.peer.replica, one.chunks, one.pool) for one in (a, b))
         await here.buckets.create("bucket")
         await there.buckets.delete("bucket")
         await there.buckets.create("bucket")
@@ -209,8 +209,8 @@ def test_all_references_and_chunks_of_a_failed_put_are_removed(failing: str) -> 
 
     async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
         peers = collected(a, b, c, walks=False)
-        here = Objects(a.peer.replica, a.chunks, a.pool, garbage=peers[0].garbage)
-        there = Objects(b.peer.replica, b.chunks, b.pool)
+        here = bare_objects(a.peer.replica, a.chunks, a.pool, garbage=peers[0].garbage)
+        there = bare_objects(b.peer.replica, b.chunks, b.pool)
         await here.buckets.create("bucket")
         await there.buckets.delete("bucket")
         if failing != "the first put":

@@ -18,8 +18,8 @@ from peer.replication.copying import digests
 from peer.replication.copying.reconcile import Pulled
 from peer.replication.garbage import purge
 from peer.replication.healing import adoption, chunksync, scrub
-from peer.replication.healing.storage import Storage
 from peer.replication.keys import partition_in
+from tests.support.bare_parts import bare_storage
 from tests.support.replication.chunks import Store, name_of, simulate_stores
 from tests.support.replication.collected import Collected, collected
 from tests.support.replication.healers import keys
@@ -82,7 +82,7 @@ def test_scrub_reads_inline_bodies_in_their_order(monkeypatch: pytest.MonkeyPatc
         del a.peer.disk.tables["side"][ids[-3]]
         scratch = MemoryScratch(0 if trouble == "no room" else 1 << 20, rots=trouble == "rot")
         storage, dataset = (
-            Storage(a.rows, a.files, a.pool, scratch=scratch),
+            bare_storage(a.rows, a.files, a.pool, scratch=scratch),
             Collected(a, walks=False).dataset,
         )
         read, get = {}, a.rows.get
@@ -117,7 +117,7 @@ def test_scrub_ends_although_no_process_lives_to_check_all_bodies(monkeypatch: p
             await a.peer.put(b"head", key, b"body")
         await asyncio.sleep(1)
         rot(a.peer.disk, "side", a.peer.stored(KEYS[-1]).side_id)
-        storage, dataset = Storage(a.rows, a.files, a.pool), Collected(a, walks=False).dataset
+        storage, dataset = bare_storage(a.rows, a.files, a.pool), Collected(a, walks=False).dataset
         for _ in range(10):
             worker = scrub.Scrub(a.peer.replica, storage, a.chunks.store, dataset, print)
             for _ in range(10):
@@ -186,7 +186,7 @@ def test_adoption_commits_many_rows_at_once() -> None:
             segments=lambda: [1, 2], read_records=lambda scan, most, done: done([*records, records[0]])
         )
         disk.adopt.side_effect = a.files.named
-        worker = adoption.Adoption(a.peer.env, Storage(a.rows, disk, a.pool), a.chunks.store, print)
+        worker = adoption.Adoption(a.peer.env, bare_storage(a.rows, disk, a.pool), a.chunks.store, print)
         before = a.rows.sequence
         await worker.step()
         assert a.rows.sequence - before <= 3 and list(named_extents(a.rows)) == records

@@ -19,12 +19,12 @@ from peer.replication.env import durable
 from peer.replication.healing import scrub as scrub_module
 from peer.replication.healing.elevator import Position, Sweep
 from peer.replication.healing.scrub import Scrub
-from peer.replication.healing.storage import Storage
 from peer.storage.chunkfiles import ChunkFiles, ChunkOptions
 from peer.storage.records import Extent, pack_trailer
 from peer.storage.rows import FRAGMENTS_FORMAT
 from peer.storage.scratch import ScratchFile
 from peer.storage.segments import Limits
+from tests.support.bare_parts import bare_storage
 from tests.support.effort import few
 from tests.support.replication.chunks import Store, name_of, simulate_stores
 from tests.support.replication.collected import Collected
@@ -61,7 +61,7 @@ class Disk:
 
     def restart(self) -> None:
         store = self.store
-        storage = Storage(store.rows, store.files, store.pool, scratch=self.scratch)
+        storage = bare_storage(store.rows, store.files, store.pool, scratch=self.scratch)
         self.scratch.data = b""
         self.scrub = Scrub(store.peer.replica, storage, store.chunks.store, self._dataset, lambda key: None)
 
@@ -216,7 +216,7 @@ def test_the_scratch_file_takes_no_room_below_the_floor_and_reports_errors(tmp_p
 
 def test_an_erased_record_fails_but_is_not_counted_as_damage_before_its_row_is_read(tmp_path: Path) -> None:
     limits, buffer, name = Limits(floor=0, smallest=8 << 20), Buffer(4096), name_of(b"data")
-    with closing(ChunkFiles(tmp_path, options=ChunkOptions(limits))) as files:
+    with closing(ChunkFiles(tmp_path, options=ChunkOptions(limits), may_sum=lambda: True)) as files:
         files.open([], print)
         buffer.payload(4)[:] = b"data"
         extent = files.append(buffer, 4, name)

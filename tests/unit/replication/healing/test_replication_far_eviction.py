@@ -110,7 +110,7 @@ def test_a_disk_that_died_before_its_machine_moved_has_the_usual_time() -> None:
 def test_a_member_that_is_only_joining_is_not_said_to_be_removed() -> None:
     async def scenario(world: SimPeers, *peers: Peer) -> None:
         replica, new = peers[0].replica, member(9)
-        worker = eviction.Eviction(replica, lambda one: one != new.id)
+        worker = eviction.Eviction(replica, lambda one: one != new.id, host_of=lambda member: "")
         replica.epochs.current = joint_of(replica.epoch, joined(replica.epoch, new))
         await worker.step()
         assert "; its joining is given up after " in worker.outlook()[new.id]

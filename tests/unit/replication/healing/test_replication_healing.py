@@ -10,7 +10,6 @@ from itertools import islice
 import pytest
 
 from peer.base.buffers import Lease
-from peer.base.jobs.throttle import Throttle
 from peer.base.jobs.workers import Status, Worker, Workers
 from peer.replication import messages
 from peer.replication.chunks.rows import chunk_key
@@ -22,6 +21,7 @@ from peer.replication.keys import partition_in
 from peer.replication.messages import ADD_REF, CHUNKS, REGISTERS, STORE_CHUNK
 from peer.replication.registers.coordinator import Assign
 from ring.placement import place
+from tests.support.bare_parts import bare_throttle
 from tests.support.replication.chunks import (
     BULK,
     BYTES,
@@ -217,9 +217,9 @@ def repairing(*stores: Store) -> list[AntiEntropy]:
         worker = watch(store.peer, everybody)[1]
         store.peer.replica.serve(messages.Repair, store.chunks.on_repair)
         soon = worker.compare_soon
-        store.chunks.on_bad_copy = lambda name, source, soon=soon: soon(
-            source, CHUNKS, partition_of(name), name
-        )  # type: ignore[misc]
+        store.chunks.on_bad_copy = [
+            lambda name, source, soon=soon: soon(source, CHUNKS, partition_of(name), name)
+        ]  # type: ignore[misc]
         workers.append(worker)
     return workers
 
@@ -279,7 +279,8 @@ def test_only_the_chunk_that_was_read_counts_as_a_read_repair() -> None:
             names = [await a.put(data) for data in neighbours]
             await asyncio.sleep(12)
         for _ in range(2):
-            c.chunks.on_bad_copy(names[0], a.peer.id)
+            for listener in c.chunks.on_bad_copy:
+                listener(names[0], a.peer.id)
         await until(lambda: worker.read_repairs.count, 5)
         assert (worker.read_repairs.count, worker.fetched.count) == (1, 2)
 
@@ -370,7 +371,9 @@ def test_a_drained_peer_is_not_behind_after_an_absence() -> None:
         epoch = a.replica.epochs.current
         assert epoch is not None
         without = replace(epoch, table=place(epoch.table, epoch.members[:3], 3, POWER))
-        drained = AntiEntropy(d.env, d.id, d.replica.copies, lambda: without, lambda _: True)
+        drained = AntiEntropy(
+            d.env, d.id, d.replica.copies, lambda: without, lambda _: True, former=lambda partition: ()
+        )
         for other in (a, b, c):
             drained.returned(other.id)
         assert not drained.behind and drained.compared_s == 0.0
@@ -390,7 +393,9 @@ def test_gained_partitions_are_compared_first_and_count_as_fetching_until_then()
         assert whole is not None
         without = replace(whole, table=place(whole.table, whole.members[:3], 3, POWER))
         told = [without]
-        worker = AntiEntropy(d.env, d.id, d.replica.copies, lambda: told[0], lambda _: True)
+        worker = AntiEntropy(
+            d.env, d.id, d.replica.copies, lambda: told[0], lambda _: True, former=lambda partition: ()
+        )
         await worker.step()
         assert worker.fetching == 0
         told[0] = whole
@@ -428,7 +433,7 @@ def test_the_count_to_fetch_falls_with_each_first_comparison_and_includes_the_ru
         told[0] = whole
         seen: list[int] = []
         left = {p for p, owners in enumerate(whole.table.all_owners) if d.id in owners}
-        d.replica.copies.on_pulled = worker.pulled
+        d.replica.copies.on_pulled = [worker.pulled]
         pull = d.replica.copies.pull_unconfirmed
 
         async def watched(side: int, member: str, partitions: Sequence[int], *_: object) -> Pulled:
@@ -442,7 +447,9 @@ def test_the_count_to_fetch_falls_with_each_first_comparison_and_includes_the_ru
         while worker.fetching:
             await worker.step()
         assert worker.to_fetch([]) == 0 and len(seen) > 2
-        again = AntiEntropy(d.env, d.id, d.replica.copies, lambda: whole, lambda _: True)
+        again = AntiEntropy(
+            d.env, d.id, d.replica.copies, lambda: whole, lambda _: True, former=lambda partition: ()
+        )
         again._plan_fetches(whole)
         assert again.to_fetch([]) == 0 and again.to_fetch(former), "a restart forgets what was gained"
         assert seen[0] > seen[-1] == 1
@@ -599,7 +606,7 @@ def test_a_worker_reports_whether_its_limit_or_clients_slow_it() -> None:
 
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         busy = False
-        workers = Workers(a.env, a.replica.notes, Throttle(a.env, busy=lambda: busy))
+        workers = Workers(a.env, a.replica.notes, bare_throttle(a.env, busy=lambda: busy))
         worker = Limited(a.env)
         workers.add(worker)
         await until(lambda: worker.done > 20, 60)
@@ -640,7 +647,7 @@ def test_the_throttle_bounds_bytes_over_time() -> None:
     """Goal (WORK-4): the throttle lets no more bytes pass than its rate allows, whatever the size of the pieces."""
 
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
-        throttle = Throttle(a.env, bytes_per_s=1_000_000)
+        throttle = bare_throttle(a.env, bytes_per_s=1_000_000)
         began_s = a.env.now()
         for _ in range(100):
             await throttle.spend(50_000)
@@ -669,7 +676,14 @@ def test_a_peer_that_has_gained_nothing_has_nothing_to_fetch_before_its_first_st
         a = stores[0].peer
         for ring in (ring_of(a.member), a.replica.epoch):
             assert (
-                AntiEntropy(a.env, a.id, a.replica.copies, lambda ring=ring: ring, lambda _: True).fetching
+                AntiEntropy(
+                    a.env,
+                    a.id,
+                    a.replica.copies,
+                    lambda ring=ring: ring,
+                    lambda _: True,
+                    former=lambda partition: (),
+                ).fetching
                 == 0
             )
         lost = AntiEntropy(

@@ -14,9 +14,9 @@ from peer.base.jobs.workers import Workers
 from peer.replication.chunks.rows import chunk_key, chunk_partition
 from peer.replication.env import durable
 from peer.replication.healing.scrub import Scrub
-from peer.replication.healing.storage import Storage
 from peer.replication.keys import partition_in
 from peer.replication.messages import ABSTAIN, CHUNKS, NO_GATE, READ, REFERENCES
+from tests.support.bare_parts import bare_storage
 from tests.support.replication.chunks import LARGE, SMALL, Store, name_of, simulate_stores
 from tests.support.replication.collected import Collected
 from tests.support.replication.world import KEY, POWER, SPACE, SimPeers, rot
@@ -28,7 +28,7 @@ EVERY_S = 30.0
 def scrubbing(one: Collected, every_s: float = EVERY_S) -> Scrub:
     """Start scrubbing on this peer."""
     peer, store = one.peer, one.store
-    storage = Storage(store.rows, store.files, store.pool)
+    storage = bare_storage(store.rows, store.files, store.pool)
     scrub = Scrub(peer.replica, storage, store.chunks.store, one.dataset, one.garbage.check, every_s=every_s)
     Workers(peer.env, peer.replica.notes, peer.replica.throttle).add(scrub)
     return scrub
@@ -342,7 +342,10 @@ def test_the_rate_lets_a_pass_end_in_a_tenth_of_30_days_unless_one_is_given(
     held: float, given: float | None, days: float
 ) -> None:
     async def scenario(world: SimPeers, a: Store, b: Store, c: Store) -> None:
-        one, storage = Collected(a, walks=False), Storage(a.rows, a.files, a.pool, lambda: int(held))
+        one, storage = (
+            Collected(a, walks=False),
+            bare_storage(a.rows, a.files, a.pool, held_bytes=lambda: int(held)),
+        )
         scrub = Scrub(a.peer.replica, storage, a.chunks.store, one.dataset, print, bytes_per_s=given)
         assert scrub.pass_every_s == 30 * 86_400
         assert held / scrub._limit / 86_400 == pytest.approx(days, rel=0.01)

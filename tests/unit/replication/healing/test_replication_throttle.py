@@ -8,6 +8,7 @@ import pytest
 from atoll.errors import Unavailable
 from peer.base.jobs.throttle import BUSY_PER_S, REST_MOST_S, SAMPLE_S, SHARE, Activity, Throttle
 from peer.replication.selection import AVOIDED, TRIAL_S, Lateness
+from tests.support.bare_parts import bare_throttle
 from tests.support.replication.world import Peer, SimPeers, error_of, simulate
 
 
@@ -36,7 +37,7 @@ def test_background_work_halves_its_concurrency_while_clients_are_busy() -> None
 
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         for busy, most in ((False, 4), (True, 2)):
-            throttle = Throttle(a.env, busy=lambda busy=busy: busy)  # type: ignore[misc]
+            throttle = bare_throttle(a.env, busy=lambda busy=busy: busy)  # type: ignore[misc]
             work = Work(a)
             began_s = a.env.now()
             await throttle.each(range(12), work, 4)
@@ -56,7 +57,7 @@ def test_an_error_stops_new_items_and_is_raised_once_the_running_ones_have_ended
     """Goal: after an error no further item begins. The error is raised once the running ones have ended."""
 
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
-        throttle, work = Throttle(a.env), Work(a)
+        throttle, work = bare_throttle(a.env), Work(a)
         assert isinstance(await error_of(throttle.each([1, 2, -1, 3, 4, 5, 6], work, 4)), Unavailable)
         assert set(work.done) <= {1, 2, 3, 4} and work.now == 0
 
@@ -67,7 +68,7 @@ def test_the_rest_after_a_long_item_has_an_upper_limit() -> None:
     """Goal (WORK-4): the rest after a long item lasts at most REST_MOST_S."""
 
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
-        throttle = Throttle(a.env, busy=lambda: True)
+        throttle = bare_throttle(a.env, busy=lambda: True)
         began_s = a.env.now()
         await throttle.give_way(60.0)
         assert a.env.now() - began_s == pytest.approx(REST_MOST_S)
@@ -80,7 +81,7 @@ def test_a_peer_counts_as_busy_by_its_requests_per_second() -> None:
 
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         asked = 0
-        busy = Activity(a.env, lambda: asked)
+        busy = Activity(a.env, lambda: asked, disk_waits=lambda: False)
         assert not busy()
         for rate, expected in (
             (BUSY_PER_S * 2, True),
@@ -98,7 +99,7 @@ def test_a_peer_counts_as_busy_by_its_requests_per_second() -> None:
 def test_one_client_is_enough_to_hold_workers_back_while_reads_wait_for_the_disk() -> None:
     async def scenario(world: SimPeers, a: Peer, b: Peer, c: Peer) -> None:
         asked = 0
-        throttle: Throttle = Throttle(
+        throttle: Throttle = bare_throttle(
             a.env, busy=Activity(a.env, lambda: asked, lambda: throttle.disk_waits())
         )
         for requests, waits, lanes, rest_s in ((1, False, 4, 0), (1, True, 1, 3), (0, True, 4, 0)):

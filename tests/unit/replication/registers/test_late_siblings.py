@@ -17,7 +17,7 @@ def test_a_late_sibling_is_asked_before_it_gets_a_hint(is_sibling, accept_s, bal
     async def scenario(world, a, b, c):
         hinted = []
         a.hints = SimpleNamespace(missed=lambda member, *_: hinted.append(member))
-        a.replica.registers.set_sibling_check(lambda member: is_sibling)
+        a.siblings = {c.id} if is_sibling else set()
         with world.late(accept_s, ACCEPT, to=c), world.late(ballot_s, BALLOT, to=c):
             await a.put(b"value")
             await asyncio.sleep(10)

@@ -42,6 +42,7 @@ from peer.services.backup.version_states import LAST_US, parse_state, state_of
 from peer.services.bucketsettings import table
 from tests.support.backup.copier_world import SALT, restored
 from tests.support.backup.windows import tiny_windows
+from tests.support.bare_parts import bare_objects
 from tests.support.effort import few, only
 from tests.support.objects.encrypted import SECRET, Encrypted
 from tests.support.objects.told import ALL
@@ -80,7 +81,7 @@ class GcPeers(Encrypted):
 
     def gateway(self, number: int, *masters: bytes) -> Objects:
         one, garbage = self.stores[number], self.collectors[number].garbage
-        return Objects(one.peer.replica, one.chunks, one.pool, garbage=garbage, masters=Masters(masters))
+        return bare_objects(one.peer.replica, one.chunks, one.pool, garbage=garbage, masters=Masters(masters))
 
     def area(self, bucket: str = "bucket") -> BucketArea:
         return BucketArea(self.c._replica, self.c, bucket)

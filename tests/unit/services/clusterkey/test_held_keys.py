@@ -36,7 +36,7 @@ def started(
 ) -> ClusterKeys:
     keys = ClusterKeys(Mock(), directory, given, noted and fingerprint_of(noted))
     keys.follow(epoch(record))
-    keys.on_change = Mock()
+    keys.on_change = [Mock()]
     return keys
 
 

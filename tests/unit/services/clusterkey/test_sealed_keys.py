@@ -55,7 +55,7 @@ class Disk:
         identity_files.cluster_keys(config, self.directory, keyring)
         keys = ClusterKeys(Mock(), self.directory, file, None, keyring)
         keys.follow(epoch)
-        keys.on_change = Mock()
+        keys.on_change = [Mock()]
         return keys
 
     def seal(self) -> Disk:

@@ -24,13 +24,13 @@ from peer.objects.encryption.masters import Masters
 from peer.objects.events import CLIENT, Event, events_space
 from peer.objects.heads import ENABLED
 from peer.objects.notifications import RULES, Rule, stored
-from peer.objects.store import Objects
 from peer.objects.versions.locks import LOCK, Default, Lock
 from peer.replication.messages import ACCEPT, NO_GATE, READ, SCAN
 from peer.services.moves import records, runner, sender, service
 from peer.services.moves.records import Move, Step
 from peer.services.moves.service import Mover
 from tests.support.accounts.world import accounts_of, outcomes
+from tests.support.bare_parts import bare_objects
 from tests.support.effort import only
 from tests.support.objects.encrypted import LONG, OLD, SHORT
 from tests.support.objects.told import ALL
@@ -61,7 +61,7 @@ class Home:
 
     def open(self, at: int) -> None:
         store = Store(peer := self.world.peers[at])
-        self.objects = Objects(peer.replica, store.chunks, store.pool, masters=Masters([OLD]))
+        self.objects = bare_objects(peer.replica, store.chunks, store.pool, masters=Masters([OLD]))
         self.accounts = accounts_of(peer)
         self.mover = Mover(peer.replica, peer.rows, self.objects, self.accounts, lambda *_: self.on_file())
         self.movers[at] = self.mover

@@ -74,7 +74,7 @@ class World(Air):
         host, port = address_of(index, self.disks)
         me = Record(f"{index:016x}", f"peer-{index}", host, port, 7400, 7401, 1, 0, "0.1.0", 1)
         rng = random.Random(f"{seed}/{index}")
-        swim = Swim(me, CLUSTER, self.config, rng, 0.0)
+        swim = Swim(me, CLUSTER, self.config, rng, 0.0, queue_s=lambda member: 0.0)
         return Node(index, swim, Keyring([KEY], CLUSTER, rng.randbytes) if encrypted else None)
 
     # Actions for the experiments, with `run` and `stall`.

@@ -3,6 +3,7 @@
 Modules:
     machines              the one simulated machine: start, pause, crash, disk and clock
     host                  such a machine with the product's peer in its process
+    stand_ins             what that peer gets in place of the parts that are not simulated
     loop, env             time; one process, which can pause, die and have a wrong clock
     network, lines, disk  messages between peers; slow uplinks of machines; metadata rows
     bulk, extents         transfers and files of chunk bytes

@@ -110,7 +110,11 @@ class SimBulk:
         self._network, self._me, self._env = network, me, env
         self._pool = pool
         self._link = network.link(me, env)
-        self.on_progress: Callable[[str], None] = lambda member: None
+        self.on_progress: list[Callable[[str], None]] = []
+
+    def _moved(self, member_id: str) -> None:
+        for listener in self.on_progress:
+            listener(member_id)
 
     def listen(self, replica: Replica, store: ChunkStore) -> None:
         """Serve the transfers of other peers."""
@@ -138,7 +142,7 @@ class SimBulk:
                 and member_id in network.nodes
             ):
                 return crossed()
-            moved, chunks = partial(self.on_progress, member_id), size / self._replica.epoch.chunk_bytes
+            moved, chunks = partial(self._moved, member_id), size / self._replica.epoch.chunk_bytes
             return network.lines.begin(
                 sender, Crossing(network, (me, member_id), chunks, silence_s, transfer, moved, crossed)
             )

@@ -57,6 +57,12 @@ class SimExtents:
         """Note extents that committed rows refer to."""
         self._named.update(named)
 
+    is_cold = False
+
+    def peek(self, extent: Extent, name: bytes, buffer: Buffer, wanted: range | None) -> bool:
+        """There is no page cache, so each read takes the disk's time."""
+        return False
+
     def name_of(self, buffer: Buffer, length: int, done: Callable[[bytes], None]) -> None:
         """Call `done` later with the BLAKE3 hash of the first `length` bytes of the buffer's payload."""
         self._later(NAME_S, lambda: done(blake3(buffer.payload(length)).digest()), needs_disk=False)

@@ -9,7 +9,7 @@ from __future__ import annotations
 import random
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from math import inf
 from pathlib import Path
@@ -18,7 +18,7 @@ from typing import Any
 from atoll.errors import AtollError, Unavailable
 from peer.base.buffers import BufferPool
 from peer.base.jobs.sorting import Scratch
-from peer.health.status.local.sources import Running
+from peer.health.status.local.sources import PeerState
 from peer.network.membership.addressbook import Address, AddressBook
 from peer.replication import meta
 from peer.replication.chunks.rows import named_extents
@@ -39,6 +39,7 @@ from tools.lab.sim.machine.extents import SimExtents
 from tools.lab.sim.machine.machines import Machine
 from tools.lab.sim.machine.network import SimLink, SimNetwork
 from tools.lab.sim.machine.run import Run
+from tools.lab.sim.machine.stand_ins import LONE_MACHINE, NoRootSeal
 
 BUFFER_BYTES = 4096
 BROKEN_AFTER_S = 1.0
@@ -117,14 +118,22 @@ class PeerMachine(Machine, ABC):
             network=self._link(env),
             book=AddressBook(),
             bulk=bulk,
-            storage=Storage(rows, files, client_pool, walk_scratch=setup.walk_scratch),
+            storage=Storage(
+                rows,
+                files,
+                client_pool,
+                held_bytes=lambda: 0,
+                counted=lambda: True,
+                walk_scratch=setup.walk_scratch,
+            ),
             replica_pool=replica_pool,
             serve_pool=replica_pool,
             capacity_bytes=1 << 40,
-            is_disk_waking=partial(self.traits.motor.is_waking, env),
+            machine=replace(LONE_MACHINE, is_disk_waking=partial(self.traits.motor.is_waking, env)),
+            root_seal=NoRootSeal(),
             chance=self.rng,
         )
-        core = Core(self.id, devices, setup.healing, Running(), self.end)
+        core = Core(self.id, devices, setup.healing, PeerState(), self.end)
         self.core, self.replica = core, core.replica
         bulk.listen(core.replica, core.store)
         for store in (core.store, core.store.fragments):
@@ -221,6 +230,10 @@ class Link(SimLink):
 
     def is_known_alive(self, member_id: str) -> bool:
         return self._machine.believes_alive(member_id)
+
+    def host_of(self, member_id: str) -> str:
+        """Simulated machines do not move, so the ring has their addresses."""
+        return ""
 
     def round_trip_s(self, member_id: str) -> float:
         lines = self._network.lines

@@ -260,6 +260,9 @@ class SimLink:
     def is_linked(self, member_id: str) -> bool:
         return member_id not in self._network.unlinked
 
+    def round_trip_s(self, member_id: str) -> float:
+        return 0.0
+
     def readable_level(self, member_id: str) -> int:
         return self._network.levels.get(member_id, 0)
 

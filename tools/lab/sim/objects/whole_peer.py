@@ -21,6 +21,7 @@ from peer.runtime.object_layer import LayerOptions, ObjectLayer
 from tools.lab.sim.cluster.peers import SimPeer
 from tools.lab.sim.machine.host import Setup
 from tools.lab.sim.machine.scratch import MemoryScratch
+from tools.lab.sim.machine.stand_ins import checks_by_gossip
 
 INLINE_MAX = 24
 
@@ -68,13 +69,17 @@ class StoreOptions:
         )
         return Setup(healing, compares_clocks=self.compares_clocks, walk_scratch=scratch)
 
-    def layer(self) -> LayerOptions:
+    def layer(self, peer: SimPeer) -> LayerOptions:
         return LayerOptions(
             masters=Masters([bytes(32)] if self.has_master_key else []),
             sealer=cast(Sealer, Unsealed()),
             upkeep_every_s=self.day_s or self.upkeep_s,
             day_s=self.day_s,
+            checks=checks_by_gossip(peer.live_replica),
             open_store=_no_target,
+            on_data_disk=lambda path: False,
+            is_stuck=lambda member: False,
+            stamps=None,
             inline_max=INLINE_MAX,
         )
 

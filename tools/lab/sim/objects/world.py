@@ -239,7 +239,7 @@ class ObjectWorld(ObjectRun):
             self.margins.watch_attempts(store.healing.attempts)
 
     def _layer_options(self, peer: SimPeer) -> LayerOptions:
-        return self.options.layer()
+        return self.options.layer(peer)
 
     def _on_leaving(self, peer: SimPeer, why: Removed) -> None:
         """Record a failure if a machine of the cluster leaves with the only good copy of a chunk that a head names."""
