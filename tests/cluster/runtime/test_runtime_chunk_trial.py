@@ -9,11 +9,13 @@ import subprocess
 import sys
 from pathlib import Path
 from typing import Any, NoReturn
+from unittest.mock import patch
 
 import pytest
 
 from atoll.errors import StartupError
 from peer.runtime.chunk_trial import FOLDER, try_chunks
+from peer.storage.chunkfiles import ChunkFiles
 from tests.support.ports import free_base
 from tools.dev.layout import peer_environment
 
@@ -32,6 +34,12 @@ def test_the_trial_passes_and_leaves_nothing_even_after_a_killed_one(
     (tmp_path / FOLDER / "00000001.open").write_bytes(b"half")
     asyncio.run(try_chunks(tmp_path))
     assert list(tmp_path.iterdir()) == [] and caplog.text == ""
+
+
+def test_the_large_chunk_has_block_sums_like_those_of_a_peer(tmp_path: Path) -> None:
+    with patch.object(ChunkFiles, "named", autospec=True, side_effect=ChunkFiles.named) as named:
+        asyncio.run(try_chunks(tmp_path))
+    assert [call.args[1].summed for call in named.call_args_list] == [False, True]
 
 
 @pytest.mark.parametrize("call", ["peer.base.system.read_cached", "os.preadv", "os.pwrite", "os.fdatasync"])

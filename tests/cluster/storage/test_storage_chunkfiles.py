@@ -529,7 +529,7 @@ def test_deleted_extents_are_punched_in_the_background(opened: Opener) -> None:
     files = opened(kept, punch_after_s=0.01)
     files.unnamed(kept[0][1])
     wait_until(lambda: files.stats["punched_bytes"])
-    assert files.stats["punched_bytes"] == record_bytes(200_000)
+    assert files.stats["punched_bytes"] == record_bytes(200_000, summed=True)
     assert files.read(kept[1][1], kept[1][0], Buffer(256 * KIB)) == 200_000
 
 
@@ -552,10 +552,10 @@ def test_a_failed_punch_is_repeated_after_a_pause(opened: Opener, monkeypatch: p
         wait_until(lambda: tries)
         for _ in range(12):
             store(files, 200_000)
-        assert len(tries) == 1 and files.stats["dying_bytes"] == record_bytes(200_000)
+        assert len(tries) == 1 and files.stats["dying_bytes"] == record_bytes(200_000, summed=True)
     monkeypatch.setattr("peer.storage.chunkfiles.PUNCH_AGAIN_S", 0.0)
     files.unnamed(kept[1][1])
-    wait_until(lambda: files.stats["punched_bytes"] == 2 * record_bytes(200_000))
+    wait_until(lambda: files.stats["punched_bytes"] == 2 * record_bytes(200_000, summed=True))
 
 
 def test_deleted_bytes_are_erased_even_from_an_idle_open_segment(opened: Opener, tmp_path: Path) -> None:
