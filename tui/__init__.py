@@ -16,6 +16,5 @@ background/  page 5: self-healing and the workers
 logs/        page 6: the journals of all peers
 browser/     page 7: buckets, objects and downloads
 
-Requests go through the public client. The peers judge the cluster's state; for the answers of an older one, this package
-calls the same functions in `peer.base.reports`.
+Requests go through the public client. The peers judge and word the cluster's state, and this package shows what they send.
 """

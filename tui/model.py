@@ -14,8 +14,8 @@ from itertools import cycle
 from typing import TYPE_CHECKING, Literal
 
 from atoll.base.display import size_text
+from peer.base.reports.cluster_status import is_only_moving
 from peer.base.reports.node_status import used_part
-from peer.base.reports.summary.facts import is_only_moving
 from peer.base.words import rate_text, seconds_text, share_text
 from tui import reading
 
@@ -147,9 +147,9 @@ def numbers_of(epoch: records.Epoch | list[int] | None) -> tuple[int, int] | Non
     )
 
 
-def cluster_of(document: object, *, paused: bool = False) -> Cluster:
-    """Read the answer of `GET /v1/cluster`. `paused`: whether a worker is paused."""
-    record = reading.cluster(document, paused=paused)
+def cluster_of(document: object) -> Cluster:
+    """Read the answer of `GET /v1/cluster`."""
+    record = reading.cluster(document)
     newest = numbers_of(record["epoch"])
     peers = []
     machines = {

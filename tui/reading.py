@@ -2,8 +2,6 @@
 
 A missing or invalid field becomes None where the record allows that. Otherwise text, lists and records become empty, and a
 state becomes "unknown". An invalid number or boolean is left out, never taken as zero: read it with `get`.
-
-If an older peer sends no verdicts, they are computed with the functions that a peer of this version calls.
 """
 
 from __future__ import annotations
@@ -13,33 +11,42 @@ from functools import cache
 from math import isfinite
 from typing import TYPE_CHECKING, Any, Literal, cast, get_args, get_origin, get_type_hints, is_typeddict
 
-from peer.base.reports import answers, opinions, work
+from peer.base.reports.beliefs import NO_OPINION
 
 if TYPE_CHECKING:
-    from peer.base.reports.records import Cluster, Lookup, RequestsEvent, Ring, RingChange, Views, Workers
+    from peer.base.reports.records import (
+        Cluster,
+        Lookup,
+        RequestsEvent,
+        Ring,
+        RingChange,
+        Views,
+        Worker,
+        Workers,
+    )
 
 _fields_of = cache(get_type_hints)
 INVALID = object()
-NOT_FILLED = frozenset(
-    {"standing", "summary", "remedies", "tolerance", "advice", "opinion", "kinds", "outlook", "used_bytes"}
-)
-"""Fields that stay absent if missing: verdicts, which are then computed, and `used_bytes`, which keeps its last value."""
+NOT_FILLED = frozenset({"used_bytes"})
+"""Fields that stay absent if missing, so that they keep their last value."""
 
 
-def cluster(data: object, *, paused: bool = False) -> Cluster:
-    """`paused`: whether a worker is paused, which an older peer's advice does not say."""
-    return answers.with_summary(_read("Cluster", data), paused=paused)
+def cluster(data: object) -> Cluster:
+    return cast("Cluster", _read("Cluster", data))
 
 
 def workers(data: object) -> Workers:
     record: Workers = _read("Workers", data)
-    return work.with_states(
-        {**record, "workers": [worker for worker in record["workers"] if worker["worker"]]}
-    )
+    unknown = _read("WorkStanding", {})
+    named: list[Worker] = [
+        {"standing": unknown, **worker} for worker in record["workers"] if worker["worker"]
+    ]
+    return {"kinds": [], **record, "workers": named}
 
 
 def views(data: object) -> Views:
-    return opinions.with_opinion(_read("Views", data))
+    record: Views = _read("Views", data)
+    return {"opinion": NO_OPINION, **record}
 
 
 def ring(data: object) -> Ring:
@@ -56,7 +63,8 @@ def lookup(data: object) -> Lookup:
 
 
 def change(data: object) -> RingChange:
-    return cast("RingChange", _read("RingChange", data))
+    record: RingChange = _read("RingChange", data)
+    return {"outlook": _read("Outlook", {}), **record}
 
 
 def _read(record: str, data: object) -> Any:
@@ -106,6 +114,8 @@ def _repaired_record(value: dict[str, Any], kind: Any) -> dict[str, Any]:
 def _empty(name: str, kind: Any) -> object:
     if name == "down":
         return True  # a peer counts only if it is known to be up
+    if name == "word":
+        return "unknown"
     if is_typeddict(kind):
         return _repaired_record({}, kind)
     if type(None) in get_args(kind):

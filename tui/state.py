@@ -15,10 +15,10 @@ from datetime import UTC, datetime
 from itertools import islice
 from typing import TYPE_CHECKING, Any
 
-from peer.base.reports.partitions import Ranking
 from tui import reading
 from tui.journal import Journal, entry_of
 from tui.model import Cluster, Peer, cluster_of, refreshed
+from tui.partitions.ranks import Ranking
 
 if TYPE_CHECKING:
     from atoll.client import Event
@@ -61,7 +61,6 @@ class State:
     """The last rates of requests, by the ids of the present members."""
     changed: dict[str, int] = field(default_factory=dict)
     _ranking: Ranking = field(default_factory=Ranking)
-    _overview: object = None  # the data of the last `cluster` event
 
     @property
     def stale(self) -> bool:
@@ -75,12 +74,6 @@ class State:
     @property
     def node_rates(self) -> Sequence[NodeRates]:
         return self.requests["nodes"] if self.requests else ()
-
-    @property
-    def _paused(self) -> bool:
-        return self.repair is not None and any(
-            worker["state"] == "paused" for worker in self.repair["workers"]
-        )
 
     def ranking(self) -> Ranking:
         """The partitions by the newest ring and peers; empty until both are known."""
@@ -113,8 +106,7 @@ class State:
             case "hello":
                 self.answering = _peer_name(data)
             case "cluster":
-                self._overview, self.reported_at = data, now
-                self.cluster = cluster_of(data, paused=self._paused)
+                self.cluster, self.reported_at = cluster_of(data), now
                 self.answering = _peer_name(data)
             case "requests":
                 self.requests, self.reported_at = reading.requests(data), now
@@ -126,9 +118,7 @@ class State:
             case "views":
                 self.views = reading.views(data)
             case "repair":
-                paused, self.repair = self._paused, reading.workers(data)
-                if paused != self._paused and self.cluster is not None:
-                    self.cluster = cluster_of(self._overview, paused=self._paused)
+                self.repair = reading.workers(data)
             case "log":
                 self.journal.add(entry_of(data))
             case "lost":

@@ -37,5 +37,5 @@ rootkey              a new root key, and what root.json and peer.json have in pl
 imports              imports the server and commands without garbage collections
 
 jobs/                background work: workers and supervised loops
-reports/             the state of the cluster as records, and the judgements that peers and clients share
+reports/             the state of the cluster as the records that peers and clients exchange
 """

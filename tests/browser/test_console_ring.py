@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from peer.base.reports.node_status import with_standing
+from peer.health.status.standing import with_standing
 from tests.support.console.browser import browsers, page_without_peer, until
 from tests.support.status.busy_join import busy_join
 from tui.model import PEER_COLOURS

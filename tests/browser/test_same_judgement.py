@@ -17,8 +17,9 @@ from playwright.sync_api import Page
 from textual.pilot import Pilot
 
 from atoll.client import Event
-from peer.base.reports import answers, opinions, work
-from peer.base.reports.summary.todo import PAUSED
+from peer.base.remedies import PAUSED
+from peer.health.status import opinions
+from peer.health.status.workers import with_states
 from tests.support.api.fake_api import fake_cluster
 from tests.support.cli.runner import Atoll
 from tests.support.cluster.machine_world import ACCESS, SECRET, MachineWorld
@@ -29,6 +30,7 @@ from tests.support.released.earlier import (
     earlier_code,
 )
 from tests.support.status.machines import Machines
+from tests.support.status.sent import as_sent
 from tests.support.terminal.canned import cluster as canned
 from tests.support.terminal.canned import node, play, screen, tell
 from tests.support.terminal.tmux_screen import Terminal, needs_tmux
@@ -68,7 +70,7 @@ def judged(verdict: str, tolerates: int, code: str, *nodes: Any, paused: bool = 
     facts: Any = canned(verdict=verdict, tolerates=tolerates, reasons=reasons, redundancy=redundancy)
     facts["nodes"][1:] = nodes
     facts["partitions"]["unavailable"] = 4096 * (verdict == "unavailable")
-    return answers.with_summary(facts, paused=paused)
+    return as_sent(facts, paused=paused)
 
 
 def states() -> list[Any]:
@@ -107,9 +109,7 @@ def standings_of(state: Any) -> list[tuple[str, str]]:
 
 VIEWS: Any = opinions.with_opinion({"members": [], "views": []})
 VIEWS["opinion"]["sentences"] = ["peer-3 is in two minds"]
-REPAIR: Any = work.with_states(
-    {"workers": [{"worker": "scrub", "node": node(1), "state": "idle"}], "failed": []}
-)  # type: ignore[typeddict-item]
+REPAIR: Any = with_states({"workers": [{"worker": "scrub", "node": node(1), "state": "idle"}], "failed": []})  # type: ignore[typeddict-item]
 REPAIR["kinds"][0] |= {"word": "dozing", "look": "mind", "left_s": 42.0, "held_by": "Waits for the night."}
 
 

@@ -16,7 +16,6 @@ from playwright.sync_api import Page
 from textual.pilot import Pilot
 
 from atoll.client import Event
-from peer.base.reports.partitions import MOVED, MOVING
 from peer.health.status.self_healing import mechanisms
 from tests.support.api.fake_api import fake_cluster
 from tests.support.cli.runner import Atoll
@@ -25,6 +24,7 @@ from tests.support.status.ring_changes import recorded
 from tests.support.terminal.canned import play, screen, tell
 from tui.app import TopApp
 from tui.partitions.heatmap import COLOURS
+from tui.partitions.ranks import MOVED, MOVING
 
 Facts = dict[str, Any]
 SIZE, SHARE = r"(?:< )?[\d.]+ (?:[KMGT]i)?B", r"[\d.]+ %"

@@ -13,7 +13,7 @@ from pathlib import Path
 import click
 import pytest
 
-from peer.base.reports.health_texts import CODES, REMEDIES
+from peer.health.status.faults.texts import CODES, REMEDIES
 from peer.replication import messages
 from tests import ROOT
 from tests.support.documents import anchor, anchors, every_option, fences, health_codes, parse, prose

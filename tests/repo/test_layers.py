@@ -23,6 +23,7 @@ BASE = ("atoll.errors", "atoll.base", "peer.base")
 FOR_CLIENTS = (
     "atoll.base",
     "peer.base.reports",
+    "peer.base.remedies",
     "peer.base.words",
     "peer.base.rootkey",
     "peer.base.bandwidths",
@@ -84,7 +85,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         "peer.services.backup.target",
         "peer.storage.scratch",
     ),
-    "peer.base.reports": (*FOR_CLIENTS, "peer.base.remedies", "peer.base.shapes", "peer.base.times"),
+    "peer.base.reports": (*FOR_CLIENTS, "peer.base.shapes", "peer.base.times"),
     "atoll.__main__": ("tools.cli", "tools.dev.supervisor", "peer.base.imports"),
     "atoll.testing": ("atoll.__main__",),
     **dict.fromkeys(("tools.dev.founding", "tools.dev.supervisor"), ("tools", "peer", "ring.hashing")),
@@ -135,7 +136,8 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         ("tools.cli.cluster.doctor", "tools.cli.cluster.checkup", "tools.cli.cluster.probes"),
         (
             "peer.base.sigv4",
-            *("tools", "tui", "atoll.client", "peer.base.remedies", "peer.runtime.settings"),
+            *("tools", "tui", "atoll.client", "peer.runtime.settings"),
+            "peer.health.status.faults.texts",
             "peer.runtime.examine",
             *FOR_CLIENTS,
         ),

@@ -11,6 +11,8 @@ from textual.pilot import Pilot
 
 from atoll.client import Event
 from atoll.errors import Conflict, Unavailable
+from peer.health.status.placement.outlook import with_outlook
+from peer.health.status.workers import with_states
 from tests.support.terminal.canned import cluster, degraded, healthy_events, node, play, screen, tell, until
 from tests.support.terminal.obeying import MOVES, Obeying
 from tui.app import TopApp
@@ -18,12 +20,20 @@ from tui.commands.acting import NO_CLUSTER, ActionDialog
 from tui.commands.actions import ACTIONS, impact, outcome, refusal, title
 from tui.model import Peer, cluster_of
 
-REPAIR = {
-    "workers": [
-        {"worker": "hints", "node": {"id": f"{2:016x}", "name": "peer-2"}, "state": "paused", "queue": 12},
-        {"worker": "scrub", "node": {"id": f"{3:016x}", "name": "peer-3"}, "state": "idle", "queue": 1},
-    ]
-}
+REPAIR = with_states(
+    {
+        "failed": [],
+        "workers": [
+            {
+                "worker": "hints",
+                "node": {"id": f"{2:016x}", "name": "peer-2"},
+                "state": "paused",
+                "queue": 12,
+            },
+            {"worker": "scrub", "node": {"id": f"{3:016x}", "name": "peer-3"}, "state": "idle", "queue": 1},
+        ],
+    }
+)
 
 
 TWO = f"{2:016x}"
@@ -39,8 +49,10 @@ def peer(number: int = 2, state: str = "alive") -> Peer:
 def test_the_impact_of_a_drain_lists_what_moves_and_how_many_failures_are_tolerated() -> None:
     """Goal: the effects of a drain are listed: partitions, copies and bytes to move, how full the other peers will be, and
     how many failures are tolerated now and afterwards."""
-    nodes = [node(n) for n in (1, 2, 3, 4)]
-    lines = impact(ACTIONS["drain"], peer(), cluster_of(cluster(nodes=nodes)), None, MOVES)
+    state = cluster(nodes=[node(n) for n in (1, 2, 3, 4)])
+    lines = impact(
+        ACTIONS["drain"], peer(), cluster_of(state), None, with_outlook(MOVES, state["nodes"], 3, TWO)
+    )
     assert lines == [
         "It moves its data to the other peers, serves requests meanwhile, and stays a member.",
         "",
@@ -54,11 +66,15 @@ def test_the_impact_of_a_drain_lists_what_moves_and_how_many_failures_are_tolera
 
 def test_the_impact_describes_the_present_state_also_without_a_quorum_or_verdict() -> None:
     """Goal: the line about the present state is a sentence also if there is no number of tolerated failures."""
-    for verdict, tolerates, line in (
-        ("unavailable", 0, "Now unavailable: tolerates no further failure now."),
-        ("unknown", None, "Now unknown: how many failures it tolerates is not known."),
+    coding = {"survives_disks": None, "message": ""}
+    for changes, line in (
+        ({"verdict": "unavailable"}, "Now unavailable: tolerates no further failure now."),
+        (
+            {"verdict": "unknown", "coding": coding},
+            "Now unknown: how many failures it tolerates is not known.",
+        ),
     ):
-        now = cluster_of(cluster(verdict=verdict, tolerates=tolerates))
+        now = cluster_of(cluster(tolerates=0, **changes))
         assert line in impact(ACTIONS["drain"], peer(), now, None, MOVES)
 
 
@@ -67,7 +83,8 @@ def test_the_impact_of_draining_or_removing_a_dead_peer_has_its_own_text() -> No
     keeping copies."""
     drained = impact(ACTIONS["drain"], peer(state="dead"), cluster_of(degraded()), None, MOVES)
     assert drained[0].startswith("It is dead: its data"), drained
-    lines = impact(ACTIONS["remove"], peer(state="dead"), cluster_of(degraded()), None, MOVES)
+    plan = with_outlook(MOVES, degraded()["nodes"], 3, TWO)
+    lines = impact(ACTIONS["remove"], peer(state="dead"), cluster_of(degraded()), None, plan)
     assert lines[0].startswith("It is removed at once")
     assert lines[-1] == "Afterwards 2 peers keep 2 copies of everything, of which 0 may fail."
 

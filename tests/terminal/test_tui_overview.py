@@ -14,9 +14,11 @@ from textual.geometry import Size
 from textual.pilot import Pilot
 
 from atoll.client import Event
-from peer.base.reports.health_texts import REMEDIES
-from peer.base.reports.summary.todo import BY_ITSELF, PAUSED
+from peer.base.remedies import BY_ITSELF, PAUSED
+from peer.health.status.faults.texts import REMEDIES
+from peer.health.status.workers import with_states
 from tests.support.documents import health_codes
+from tests.support.status.sent import as_sent
 from tests.support.terminal.canned import PEERS, cluster, degraded, healthy_events, node, play, screen, tell
 from tui import reading
 from tui.app import TopApp
@@ -36,7 +38,7 @@ WHOLE = {"whole": True, "lacking": 0, "message": "Every object has its 3 copies.
 def repair(*states: str, worker: str = "hints", **changes: Any) -> dict[str, Any]:
     """The answer of GET /v1/cluster/workers with one worker for each of `states`."""
     one = {"worker": worker, "node": {"id": "1", "name": "peer-1"}, "queue": 0, "left_s": None}
-    return {"workers": [one | {"state": state} | changes for state in states], "failed": []}
+    return with_states({"workers": [one | {"state": state} | changes for state in states], "failed": []})
 
 
 def rates(**values: Any) -> Event:
@@ -55,7 +57,9 @@ def state_of(*events: Event) -> State:
 
 def because_of(reasons: list[dict[str, str]]) -> State:
     """The state of a degraded cluster that has these reasons, and no warning."""
-    return state_of(Event("cluster", degraded() | {"reasons": reasons, "tolerates": 1}))
+    return state_of(
+        Event("cluster", as_sent(degraded() | {"reasons": reasons, "warnings": [], "tolerates": 1}))
+    )
 
 
 def told(state: State, width: int = 78, **options: Any) -> list[str]:
@@ -85,9 +89,9 @@ def test_the_answers_of_the_summary_wrap_to_the_width_and_its_remedies_are_shown
     are shown."""
     words = [("Can people work?", "Yes"), ("Is anything lost?", "No"), ("May another fail?", "Not now")]
     answers = [{"question": q, "answer": a, "because": "", "look": "fine"} for q, a in words]
-    summary = {"title": "Working", "answers": answers, "remedies": [{"code": "x", "remedy": "Start peer-2."}]}
+    summary = {"title": "Working", "answers": answers, "advice": ["Start peer-2."]}
     seen = cluster_of(degraded() | {"summary": summary})
-    assert seen.summary["advice"] == [BY_ITSELF, "Start peer-2."]
+    assert seen.summary["advice"] == ["Start peer-2."]
     rows = {
         width: [row.plain for row in answer_rows(seen.summary["answers"], width)] for width in (80, 60, 30)
     }
@@ -124,9 +128,10 @@ def test_every_code_has_a_remedy_or_heals_by_itself() -> None:
 def test_a_condition_is_said_to_heal_by_itself_unless_healing_is_paused() -> None:
     """Goal: for a condition that heals by itself the page says so, unless healing is paused."""
     document = degraded() | {"reasons": [{"code": "catching_up", "message": "peer-3 fetches"}]}
-    state = state_of(Event("cluster", document | {"tolerates": 1}))
+    document |= {"warnings": [], "tolerates": 1}
+    state = state_of(Event("cluster", as_sent(document)))
     assert told(state)[1:] == [f"→ {BY_ITSELF}"]
-    state.apply(Event("repair", repair("paused")), 0.0)
+    state.apply(Event("cluster", as_sent(document, paused=True)), 0.0)
     assert told(state)[1:] == [f"→ {PAUSED}"]
     assert told(state_of(Event("cluster", cluster()))) == []
 
@@ -262,7 +267,7 @@ SIZES = [(45, 14), (80, 24), (100, 30), (120, 24), (120, 40), (200, 60)]
 
 def busy_events() -> list[Event]:
     """Events of a cluster with a dead peer, a full disk, busy clients and a backlog."""
-    document = degraded() | {
+    facts = degraded() | {
         "redundancy": {
             "whole": False,
             "message": "About 1,200 of 3,000 objects lack a copy until peer-2 is back.",
@@ -272,6 +277,8 @@ def busy_events() -> list[Event]:
             {"code": "disk_full", "message": "peer-3 is short of space: 1 GiB is left"},
         ],
     }
+    document = as_sent(facts)
+    document["summary"] |= {"title": "", "told": "", "answers": []}
     waves = [
         rates(all=round(100 + 99 * math.sin(n / 9)), bytes_in=5 << 20, backlog=200 - n) for n in range(200)
     ]
@@ -320,7 +327,7 @@ def test_with_300_peers_the_dead_one_and_the_figures_stay_visible(size: tuple[in
         await tell(app, pilot)
         assert "2 of 3" not in screen(app) and "3 of 3" in screen(app)
 
-    play(healthy_events(degraded() | {"nodes": nodes}), story, size=size)
+    play(healthy_events(degraded(nodes=nodes)), story, size=size)
 
 
 def test_c_copies_verdict_reasons_figures_peers_and_events() -> None:

@@ -306,7 +306,7 @@ def test_s_changes_the_sort_column_and_r_reverses_the_order() -> None:
 @pytest.mark.parametrize("by", list(SORTS))
 def test_peers_with_missing_values_can_be_sorted_by_every_column(by: str) -> None:
     """Goal: peers can be sorted by every column, also if values are missing."""
-    peers = cluster_of(cluster(nodes=[node(1), {"name": "bare"}, node(3)])).peers
+    peers = cluster_of(cluster() | {"nodes": [node(1), {"name": "bare"}, node(3)]}).peers
     assert len(ordered(peers, by)) == 3
     assert ordered(peers, by, backwards=True) == ordered(peers, by)[::-1]
 

@@ -12,6 +12,7 @@ from textual.pilot import Pilot
 from atoll.client import Event
 from atoll.errors import AtollError, Unavailable
 from peer.base.reports.work import left_s
+from peer.health.status.workers import with_states
 from tests.support.effort import only
 from tests.support.terminal.canned import (
     JSON,
@@ -63,10 +64,16 @@ def workers(peers: int = 3, silent: tuple[int, ...] = (), kinds: int = 2) -> dic
         told.append(worker("hints", number, **(BUSY if number == 2 else {})))
         told.append(worker("anti-entropy", number, **(FAILING if number == 3 else {})))
         told += [worker(f"other-{kind}", number) for kind in range(kinds)]
-    return {
-        "workers": [one for one in told if int(one["node"]["id"], 16) not in silent],
-        "failed": [{"node": f"peer-{number}", "message": "it did not answer"} for number in silent],
-    }
+    return with_states(
+        {
+            "workers": [one for one in told if int(one["node"]["id"], 16) not in silent],
+            "failed": [{"node": f"peer-{number}", "message": "it did not answer"} for number in silent],
+        }
+    )
+
+
+def sent(*reports: Any) -> Any:
+    return repair_of(with_states({"workers": list(reports), "failed": []}))
 
 
 class Commands:
@@ -74,7 +81,9 @@ class Commands:
 
     def __init__(self, answer: dict[str, Any] | None = None, error: AtollError | None = None) -> None:
         self.asked: list[tuple[Any, ...]] = []
-        self._answer = answer or {"workers": [worker("hints", 1), worker("hints", 2)], "failed": []}
+        self._answer = answer or with_states(
+            {"workers": [worker("hints", 1), worker("hints", 2)], "failed": []}
+        )
         self._error = error
 
     async def command_workers(
@@ -112,7 +121,7 @@ def test_the_line_of_a_worker_sums_all_peers_and_shows_the_worst_state() -> None
 
 def test_busy_workers_come_first_with_their_description_and_idle_ones_have_no_rate() -> None:
     reports = [worker("scrub", 1, rate=444.0), worker("garbage", 1, queue=5), worker("transition", 1, **BUSY)]
-    repair = repair_of({"workers": reports})
+    repair = sent(*reports)
     lines = lines_of(repair, {IDLE}, "", unicode=False)
     assert [(row["worker"], row["what it does"], row["rate"]) for row in map(cells, lines)] == [
         ("+ transition", "Moving data to new owners", "12/s"),
@@ -126,7 +135,7 @@ def test_busy_workers_come_first_with_their_description_and_idle_ones_have_no_ra
 
 def test_a_pass_shows_its_progress_and_time_left_here_and_in_repair_status() -> None:
     walking, waiting = worker("garbage", 1, part=0.379, left_s=10_800.0), worker("garbage", 2, queue=5)
-    (line,) = lines_of(repair_of({"workers": [walking, waiting], "failed": []}), (), "", unicode=True)
+    (line,) = lines_of(sent(walking, waiting), (), "", unicode=True)
     assert (cells(line)["done"], cells(line)["left"]) == ("37 %", "3 h")
     row = {column.title: column.text(walking) for column in COLUMNS}
     assert (row["STATE"], row["PROGRESS"], row["LEFT"]) == ("busy", "37 %", "3 h")
@@ -145,17 +154,15 @@ def test_an_unfolded_worker_has_a_line_for_each_peer_and_a_filter_keeps_matches(
 def test_a_sum_is_unknown_if_the_value_of_one_peer_is() -> None:
     """Goal (VIEW-1): if one peer's value is not known the sum is not known either. If one worker makes no progress there is
     no time left."""
-    reports = repair_of({"workers": [worker("hints", 1, **BUSY), worker("hints", 2, queue=None, rate=None)]})[
-        "workers"
-    ]
+    reports = sent(worker("hints", 1, **BUSY), worker("hints", 2, queue=None, rate=None))["workers"]
     line = Line("hints", reports)
     assert (cells(line)["queue"], cells(line)["rate"]) == ("-", "-")
     assert total([]) is None
-    stuck = repair_of({"workers": [worker("hints", 1, **BUSY), worker("hints", 2, queue=5)]})["workers"]
+    stuck = sent(worker("hints", 1, **BUSY), worker("hints", 2, queue=5))["workers"]
     assert left_s(stuck) is None and left_s(reports[:1]) == 100.0
-    idle = summary(repair_of({"workers": [worker("hints", 1)]}))[-1][0]
+    idle = summary(sent(worker("hints", 1)))[-1][0]
     assert idle == " nothing to do"
-    assert "time left not known" in summary(repair_of({"workers": [worker("hints", 2, queue=5)]}))[-1][0]
+    assert "time left not known" in summary(sent(worker("hints", 2, queue=5)))[-1][0]
 
 
 @given(JSON, JSON)
@@ -403,7 +410,9 @@ def test_a_small_terminal_shows_and_selects_the_work_that_begins_after_a_death()
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         await pilot.press("5")
-        await tell(app, pilot, Event("repair", {"workers": [worker("other-0", 1)], "failed": []}))
+        await tell(
+            app, pilot, Event("repair", with_states({"workers": [worker("other-0", 1)], "failed": []}))
+        )
         await tell(app, pilot, *healing_events()[1:], Event("repair", workers(4, silent=(1,))))
         text = screen(app).partition("Workers")[2]
         assert "1 busy" in text and "1 failing" in text, screen(app)

@@ -633,7 +633,7 @@ def test_an_unchanged_map_is_neither_computed_nor_drawn_again() -> None:
         await shown(app, pilot, "3")
         told, ring = nodes(300), wide_ring(65_536, 300)
         with (
-            mock.patch("peer.base.reports.partitions.ranks_of", side_effect=AssertionError),
+            mock.patch("tui.partitions.ranks.ranks_of", side_effect=AssertionError),
             mock.patch.object(MapView, "lay_out") as drawn,
         ):
             await tell(app, pilot, Event("cluster", told), Event("ring", ring), Event("requests", {}))

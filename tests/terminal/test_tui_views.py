@@ -12,6 +12,7 @@ from textual.widgets import Static
 
 from atoll.client import Event
 from peer.base.words import names
+from peer.health.status.opinions import with_opinion
 from tests.support.terminal.canned import (
     JSON,
     PEERS,
@@ -48,7 +49,7 @@ def views(count: int, believes: dict[int, dict[int, str] | None], **heard: Any) 
                 "heard_s": heard.get(f"peer_{number}", {}),
             }
         )
-    return {"members": [{"id": one["id"], "name": one["name"]} for one in told], "views": told}
+    return with_opinion({"members": [{"id": one["id"], "name": one["name"]} for one in told], "views": told})
 
 
 def said(told: dict[str, Any]) -> tuple[bool | None, str]:

@@ -12,7 +12,7 @@ from contextlib import suppress
 
 from atoll.client.sync import Client
 from atoll.errors import AtollError, Conflict, Unavailable
-from peer.base.reports.summary.facts import MOVING_CODES
+from peer.base.reports.cluster_status import MOVING_CODES
 from peer.services.backup.target.marks import MARKER
 from ring.changes import ChangeRefused
 from ring.epoch import Epoch

@@ -9,7 +9,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from peer.base.reports import plans
 from tui import reading
 from tui.background.workers import of_peer
 from tui.clean import clean
@@ -96,11 +95,7 @@ def impact(
     """What the action would do, line by line. `answer` is the server's plan of a change of the ring."""
     if not action.ring:
         return [action.description, *_waiting(repair, peer)]
-    nodes = [member.node for member in cluster.peers] if cluster is not None else []
-    replicas = cluster.record.get("replicas") if cluster is not None else None
-    leaves = peer is not None and action.name in ("drain", "remove")
-    leaving = [member.id for member in peer.members or (peer,)] if peer is not None and leaves else []
-    plan = plans.with_assessment(reading.change(answer), nodes, replicas, leaving)
+    plan = reading.change(answer)
     dead = peer is not None and peer.standing["down"]
     restored = (
         "rebuilt from" if cluster is not None and "coding" in cluster.record else "copied from replicas on"

@@ -7,10 +7,10 @@ from itertools import groupby, pairwise
 from rich.text import Text
 from textual.widget import Widget
 
-from peer.base.reports.partitions import CLASSES, class_of
 from tui.clean import clean
 from tui.dashboard.circle import Arc, Drawing, draw, texture_of
 from tui.model import shares
+from tui.partitions.ranks import CLASSES, class_of
 from tui.state import State
 
 HEALTH_SLOTS = 240  # more than the circle has dots at any usual size

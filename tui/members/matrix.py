@@ -21,7 +21,7 @@ from textual.message import Message
 from textual.scroll_view import ScrollView
 from textual.strip import Strip
 
-from peer.base.reports.opinions import belief
+from peer.base.reports.beliefs import belief
 from tui.clean import clean
 from tui.members.changes import COLUMNS, Observed
 from tui.model import DASH, LABELS, LOOKS, labels_of

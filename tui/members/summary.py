@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 from rich.text import Text
 
+from peer.base.reports.beliefs import sides
 from peer.base.reports.node_status import DOWN_WORDS, free_bytes
-from peer.base.reports.opinions import sides
 from peer.base.words import names, rate_text, used_text
 from tui.clean import clean
 from tui.journal import Entry

@@ -10,7 +10,7 @@ from textual.app import ComposeResult, SystemCommand
 from textual.binding import Binding, BindingType
 from textual.widgets import Static
 
-from peer.base.reports.opinions import belief, sides
+from peer.base.reports.beliefs import belief, sides
 from peer.base.words import names
 from tui import reading
 from tui.clean import clean

@@ -12,8 +12,8 @@ from collections.abc import Collection, Mapping, Sequence
 from operator import ne
 from typing import NamedTuple
 
-from peer.base.reports.partitions import Ownership
 from tui.partitions.owners import Moves
+from tui.partitions.ranks import Ownership
 
 NOBODY = ""
 """In place of a member's id: the seat is vacant, or the owner is not known."""

@@ -8,7 +8,9 @@ from typing import NamedTuple
 from rich.cells import cell_len
 
 from peer.base.reports.node_status import CATCHING_UP
-from peer.base.reports.partitions import (
+from tui.clean import clean
+from tui.model import Peer
+from tui.partitions.ranks import (
     CLASSES,
     DEGRADED,
     FULL,
@@ -19,8 +21,6 @@ from peer.base.reports.partitions import (
     class_of,
     live_of,
 )
-from tui.clean import clean
-from tui.model import Peer
 
 
 def worst_in(ranks: bytes, within: Iterable[int]) -> int:

@@ -20,7 +20,6 @@ from textual.message import Message
 from textual.strip import Strip
 from textual.widget import Widget
 
-from peer.base.reports.partitions import UNKNOWN
 from tui.partitions.bands import NOBODY, Copy, Groups, Run, bands_of, bars_of, cells_of, runs_of
 from tui.partitions.heatmap import (
     COLOURS,
@@ -37,6 +36,7 @@ from tui.partitions.heatmap import (
     with_health,
     worst_in,
 )
+from tui.partitions.ranks import UNKNOWN
 
 AXIS = 9
 """Columns for the names of the bands."""
@@ -106,7 +106,7 @@ class MapView(Widget, can_focus=True):
     # --- what is shown
 
     def show(self, ranks: bytes, marks: Marks, *, dim: bool) -> None:
-        """`ranks` has each partition's rank (`peer.base.reports.partitions`)."""
+        """`ranks` has each partition's rank (`tui.partitions.ranks`)."""
         if ranks == self._ranks and marks == self._marks and dim == self._dim:
             return
         self._ranks, self._marks, self._dim = ranks, marks, dim

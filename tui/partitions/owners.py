@@ -13,10 +13,10 @@ from typing import NamedTuple
 
 from rich.text import Text
 
-from peer.base.reports.partitions import UNAVAILABLE, Ownership, Standing
 from tui.clean import clean
 from tui.model import Cluster, Peer, share_words
 from tui.partitions.heatmap import COLOURS, INK, Tile, arriving_tile, copy_tile
+from tui.partitions.ranks import UNAVAILABLE, Ownership, Standing
 
 MAX_NAME = 20
 BAR = 20

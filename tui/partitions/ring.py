@@ -11,19 +11,7 @@ from textual.binding import Binding, BindingType
 from textual.containers import Container
 from textual.widgets import Static
 
-from peer.base.reports.partitions import (
-    MOVING,
-    Ownership,
-    Ranking,
-    Standing,
-    class_of,
-    corrected_counts,
-    counts_of,
-    ranks_of,
-    standing_of,
-    with_pending,
-)
-from peer.base.reports.summary.facts import is_only_moving
+from peer.base.reports.cluster_status import is_only_moving
 from tui.clean import clean, clean_name
 from tui.model import Peer, age_words
 from tui.page import Page
@@ -41,6 +29,18 @@ from tui.partitions.owners import (
     shares_legend,
     tiles_of,
     transfers,
+)
+from tui.partitions.ranks import (
+    MOVING,
+    Ownership,
+    Ranking,
+    Standing,
+    class_of,
+    corrected_counts,
+    counts_of,
+    ranks_of,
+    standing_of,
+    with_pending,
 )
 from tui.partitions.ringwords import describe_partition, epoch_note, legend, progress
 from tui.state import State

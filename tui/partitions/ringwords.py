@@ -7,7 +7,11 @@ from collections.abc import Collection, Mapping, Sequence
 from rich.text import Text
 
 from peer.base.reports.node_status import CATCHING_UP
-from peer.base.reports.partitions import (
+from tui.clean import clean
+from tui.model import LOOKS, Peer, numbers_of
+from tui.partitions.heatmap import COLOURS, MISSING, SIGNS, WORDS, colour_of
+from tui.partitions.owners import badge
+from tui.partitions.ranks import (
     CLASSES,
     DEGRADED,
     FULL,
@@ -21,10 +25,6 @@ from peer.base.reports.partitions import (
     class_of,
     live_of,
 )
-from tui.clean import clean
-from tui.model import LOOKS, Peer, numbers_of
-from tui.partitions.heatmap import COLOURS, MISSING, SIGNS, WORDS, colour_of
-from tui.partitions.owners import badge
 
 BAR = 24
 SHOWN_ALWAYS = (FULL, DEGRADED, UNAVAILABLE)

@@ -1,7 +1,6 @@
-"""Sums up one peer's entry in /v1/cluster/nodes as its "standing": a word such as "catching up", and a severity. Pure.
+"""Reads one peer's entry in /v1/cluster/nodes: the words of its standing, its free space, and which fragments to list.
 
-Peers add the standing to their answers, and clients compute it themselves for the answers of older peers. The module also
-has the other display rules that `atoll` and `atoll top` share: free space, and which fragments of a chunk to list.
+Peers and clients share these rules, so that they show the same.
 """
 
 from __future__ import annotations
@@ -10,7 +9,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 
 if TYPE_CHECKING:
-    from peer.base.reports.records import Chunk, Fragment, Node, NodeFacts, Severity, Standing
+    from peer.base.reports.records import Chunk, Fragment, NodeFacts, Severity
     from peer.base.reports.report import Report
 
 FINE: Final = "fine"
@@ -24,13 +23,6 @@ DOWN_WORDS: Final[Mapping[str, str]] = {"dead": "dead", "left": "stopped"}
 CATCHING_UP: Final = "catching up"
 NO_DATABASE: Final = "no database"
 ROLLED_BACK: Final = "rolled back"
-FLAG_WORDS: Final = {
-    "full": "disk full",
-    "read-only": "disk read-only",
-    "slow": "slow disk",
-    "blocked": "hangs at times",
-}
-"""The word for each gossip flag, worst first."""
 DISK_WORDS: Final = {
     "member": "starting",
     "new": "joining",
@@ -48,26 +40,8 @@ FILLING, NEARLY_FULL = 0.85, 0.95
 """The used fractions from which a peer's space has the severity CAUTION and URGENT."""
 
 
-def with_standing(node: NodeFacts) -> Node:
-    """A standing that the node already has is kept."""
-    return {"standing": standing_of(node), **node}
-
-
-def standing_of(node: NodeFacts) -> Standing:
-    word, severity = _worst_condition(node)
-    used, skew_s = used_part(node), node.get("clock_skew_s")
-    clock: Severity = CAUTION if skew_s is not None and is_skewed(skew_s) else FINE
-    return {
-        "word": word,
-        "look": severity,
-        "down": node.get("state") not in LIVING or has_unusable_disk(node),
-        "space": None if used is None else space_severity(used),
-        "clock": None if skew_s is None else clock,
-    }
-
-
 def free_bytes(node: NodeFacts) -> int | None:
-    """None if unknown. An older peer reports no free space, so it is derived from the capacity."""
+    """None if unknown. If the peer has reported no free space, it is derived from the capacity."""
     if (used := node.get("used_bytes")) is None or not node.get("capacity_bytes"):
         return None
     return max(0, node["capacity_bytes"] - used) if (free := node.get("free_bytes")) is None else free
@@ -100,25 +74,6 @@ def space_severity(used_part: float) -> Severity:
     if used_part >= NEARLY_FULL:
         return URGENT
     return CAUTION if used_part >= FILLING else FINE
-
-
-def _worst_condition(node: NodeFacts) -> tuple[str, Severity]:
-    state, ring = node.get("state", "unknown"), node.get("ring", "active")
-    if has_unusable_disk(node):
-        return node["disk"]["word"], URGENT
-    if state not in LIVING:
-        return DOWN_WORDS.get(state, "not seen yet"), URGENT
-    if state == "suspect":
-        return "suspected", CAUTION
-    if full_database_disk(node):
-        return "database disk full", CAUTION
-    for flag, word in FLAG_WORDS.items():
-        if flag in node.get("flags", ()):
-            return word, CAUTION
-    if ring != "active":
-        return ring, FINE if ring == "drained" else CAUTION
-    # "whole" is false while the peer may lack copies.
-    return ("alive", FINE) if node.get("whole", True) else (CATCHING_UP, CAUTION)
 
 
 def fragments_to_show(chunk: Chunk) -> list[Fragment]:

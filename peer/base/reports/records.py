@@ -8,7 +8,7 @@ from typing import Annotated, Final, Literal, NotRequired, TypedDict
 
 from msgspec import Meta
 
-from peer.base.reports.advice import Step
+from peer.base.reports.steps import Step
 from peer.base.shapes import Count, Time, about
 
 Positive = Annotated[int, Meta(ge=1)]

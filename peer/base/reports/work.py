@@ -1,5 +1,7 @@
 """Sums up the background workers: the state of each, and of each kind of worker over all peers. No I/O.
 
+Peers send these sums. The terminal UI makes its own only for one peer, or for the workers that match a filter.
+
 In the API's records, `worker` is the name of the kind, and `part` the fraction of its current pass that a worker has done.
 """
 
@@ -18,7 +20,6 @@ if TYPE_CHECKING:
         Work,
         Worker,
         WorkerFigures,
-        Workers,
         WorkStanding,
     )
 
@@ -33,21 +34,6 @@ SEVERITIES: Final[Mapping[str, Severity]] = {
 """The severity of each state of a worker. A group of workers has the first state here that any of them has."""
 SHARED_QUEUE: Final = frozenset({"eviction"})
 """Workers whose queues hold the same items on every peer, and so must not be added up."""
-
-
-def with_states(answer: Workers) -> Workers:
-    """Add each worker's state (`standing`) and the summary by kind, unless the answer has them already."""
-    if "kinds" in answer and all("standing" in worker for worker in answer["workers"]):
-        return answer
-    workers: list[Worker] = [{"standing": standing_of([worker]), **worker} for worker in answer["workers"]]
-    by_kind: dict[str, list[Worker]] = {}
-    for worker in workers:
-        by_kind.setdefault(worker["worker"], []).append(worker)
-    return {
-        "kinds": [kind_of(group, answer["failed"]) for group in by_kind.values()],
-        **answer,
-        "workers": workers,
-    }
 
 
 def kind_of(workers: Sequence[Worker], failed: Sequence[Failure] = ()) -> Work:

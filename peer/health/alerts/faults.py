@@ -11,10 +11,10 @@ from typing import Final
 
 from peer.base.reports.node_status import FILLING, NEARLY_FULL, used_part
 from peer.base.reports.records import Cluster
-from peer.base.reports.summary.facts import UNUSABLE_DISK_CODES
 from peer.health.alerts.early_warnings import SLACK, early_faults
 from peer.health.status.capacity.database_disks import database_disks
 from peer.health.status.members import Snapshot
+from peer.health.status.summary.facts import UNUSABLE_DISK_CODES
 
 ALERTING_REASONS: Final = frozenset(
     {

@@ -8,16 +8,16 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
-from peer.base.reports.health_texts import remedy
 from peer.base.reports.node_status import FILLING, NEARLY_FULL
 from peer.base.reports.records import Cluster
-from peer.base.reports.summary.causes import disks, places
-from peer.base.reports.summary.title import leading_causes
 from peer.base.words import counted, names, with_verb
 from peer.health.alerts.early_warnings import DISK_WARNINGS, SHORT_DAYS
 from peer.health.alerts.faults import used_fractions
 from peer.health.status.capacity.database_disks import advice_for, database_disks
+from peer.health.status.faults.texts import remedy
 from peer.health.status.members import Snapshot
+from peer.health.status.summary.causes import disks, places
+from peer.health.status.summary.title import leading_causes
 
 PHRASES: Final = {
     "objects_damaged": "at least {} of the objects cannot be read",

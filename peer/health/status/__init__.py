@@ -20,6 +20,8 @@ member_states    the base of a snapshot: which members are dead, behind, full an
 overview         assembles the answer of /v1/cluster
 readiness        why this peer should not get requests from clients
 nodes            the entry of each member in the list of nodes
+standing         sums up a member's state in a word and a severity
+opinions         whether the peers agree on who is alive
 stopping         whether members can be stopped without harm
 poller           asks the members for their reports about themselves
 deltas           compresses a report against the previous one
@@ -33,7 +35,9 @@ endpoints        the addresses at which clients reach the members
 self_healing     sums up and words hinted handoff, read repair, anti-entropy and moving data
 workers          lists and controls the background workers of all peers
 
-verdict/         whether the cluster is healthy, why, and what to do
+verdict/         finds the faults, and decides whether the cluster is healthy
+faults/          the kinds of faults, and their messages and advice
+summary/         the title, four questions with their answers, and what to do first
 tolerance/       which disks, machines and links may fail
 capacity/        free space, now and after a change of the ring
 placement/       which peers own what, and changes of the ring

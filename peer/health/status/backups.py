@@ -14,15 +14,16 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Final, NamedTuple
 
 from peer.base.remedies import PUBLIC_KEY
-from peer.base.reports.advice import Advice, Step, advice, step
 from peer.base.reports.backups import BEING_RESTORED, FILLING, BackupReport, SettingsReport, progress_text
-from peer.base.reports.health_texts import remedy as standard_remedy
 from peer.base.reports.node_status import CAUTION, FINE, URGENT
 from peer.base.reports.records import BackupState, BackupSummary, Reason, Severity
 from peer.base.reports.report import MachineReport, Report
-from peer.base.reports.summary.facts import have_just_started
+from peer.base.reports.steps import Step
 from peer.base.times import SECOND_US, iso_time
 from peer.base.words import counted
+from peer.health.status.faults.advice import Advice, advice, step
+from peer.health.status.faults.texts import remedy as standard_remedy
+from peer.health.status.summary.facts import have_just_started
 
 FAILURE_GRACE_S: Final = 60
 """A failing backup causes a warning only after this long, as its target may just be restarting; at once if it is late, too,

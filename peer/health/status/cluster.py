@@ -11,12 +11,11 @@ from collections.abc import Callable
 from typing import cast
 
 from atoll.errors import NotFound, Unavailable
-from peer.base.reports import opinions, records
+from peer.base.reports import cluster_status, records
 from peer.base.reports.node_status import LIVING
 from peer.base.reports.report import DiskReport, Report
-from peer.base.reports.summary import facts
 from peer.base.times import iso_time
-from peer.health.status import readiness, restores, stopping
+from peer.health.status import opinions, readiness, restores, stopping
 from peer.health.status.capacity import room
 from peer.health.status.members import Snapshot, in_order
 from peer.health.status.nodes import list_nodes
@@ -245,10 +244,10 @@ class ClusterView:
         return health
 
     def is_only_moving(self, snapshot: Snapshot, health: records.Health) -> bool:
-        """Apply `facts.is_only_moving` to just the facts that it reads, since the whole overview is costly."""
+        """Apply `cluster_status.is_only_moving` to just the facts that it reads, since the whole overview is costly."""
         redundancy = Redundancy(snapshot, self._partitions.coded(snapshot), ring=self._ring).to_map()
         needed = {"redundancy": redundancy, "losses": losses(snapshot), "nodes": self._nodes(snapshot)}
-        return facts.is_only_moving(cast(records.ClusterFacts, {**health, **needed}))
+        return cluster_status.is_only_moving(cast(records.ClusterFacts, {**health, **needed}))
 
     @property
     def min_pause_s(self) -> float:

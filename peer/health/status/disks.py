@@ -14,11 +14,12 @@ import os
 from collections.abc import Collection, Iterable, Mapping
 from shlex import join
 
-from peer.base.reports import health_texts as texts
-from peer.base.reports.advice import Step, advice, step
 from peer.base.reports.node_status import CAUTION, DISK_CODES, DISK_WORDS, FINE, NO_DATABASE, URGENT
 from peer.base.reports.records import Disk, Reason, Severity
 from peer.base.reports.report import DiskReport, Report
+from peer.base.reports.steps import Step
+from peer.health.status.faults import texts
+from peer.health.status.faults.advice import advice, step
 from peer.storage.datadir import USE_FILE
 from ring.members import Member
 

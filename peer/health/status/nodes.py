@@ -9,6 +9,7 @@ from typing import cast
 from peer.base.reports import node_status, records
 from peer.health.status.capacity import room
 from peer.health.status.members import Snapshot, flags_of, in_order
+from peer.health.status.standing import with_standing
 from peer.health.status.verdict.rules import moves
 from ring.members import DRAINING, Member
 
@@ -31,7 +32,7 @@ def list_nodes(
 
 def _with_standing(facts: records.NodeFacts, snapshot: Snapshot) -> records.Node:
     """Add the "standing", which sums the member up in a word. Some words need more than the member's own facts."""
-    node = node_status.with_standing(facts)
+    node = with_standing(facts)
     # A member that is rolled back was started from an old copy of its data.
     is_disk_usable = not node_status.has_unusable_disk(node)
     if is_disk_usable and node["id"] in snapshot.rolled_back & snapshot.dead:

@@ -5,15 +5,16 @@ The answer has *facts*, such as health, nodes and free space, and a *summary* of
 
 from __future__ import annotations
 
-from peer.base.reports import answers, node_status, records
-from peer.base.reports.advice import advice, for_services
-from peer.base.reports.summary.facts import Refused, is_rechecking, removable
+from peer.base.reports import node_status, records
 from peer.base.times import iso_time
 from peer.health.status import distances, precautions
 from peer.health.status.capacity import database_disks, explain, memory, room, shortage
+from peer.health.status.faults.advice import advice, for_services
 from peer.health.status.members import Snapshot
 from peer.health.status.placement.ringview import RingView, epoch_of
 from peer.health.status.reasons import hanging
+from peer.health.status.summary import build
+from peer.health.status.summary.facts import Refused, is_rechecking, removable
 from peer.health.status.timeline import growth
 from peer.health.status.tolerance.links import doubted_link
 from peer.health.status.tolerance.refused_writes import refused_writes
@@ -136,7 +137,7 @@ class Overview:
     def _with_summary(self, facts: records.ClusterFacts, refused: Refused) -> records.Cluster:
         """Complete the facts with the summary: a title, answers to the usual questions, and advice."""
         snapshot = self._snapshot
-        cluster = answers.with_summary(
+        cluster = build.with_summary(
             facts,
             limit=self._limit_on_permanent_losses(may_fail=facts["tolerates"]),
             paused=bool(snapshot.paused_workers),
@@ -144,13 +145,13 @@ class Overview:
             refused=refused,
         )
         if overdue := self._overdue_and_needed():  # the summary must then not promise that clients can work
-            cluster = answers.with_doubt(cluster, snapshot.display_names(overdue))
+            cluster = build.with_doubt(cluster, snapshot.display_names(overdue))
         if backup_may_be_newer(snapshot):
-            cluster = answers.with_unseen_backup(cluster)
+            cluster = build.with_unseen_backup(cluster)
         if ends := doubted_link(snapshot):
-            cluster = answers.with_doubted_link(cluster, ends)
+            cluster = build.with_doubted_link(cluster, ends)
         if snapshot.is_drill:  # the cluster only rehearses a restore from a backup, and the summary says so
-            return answers.as_drill(cluster, snapshot.paused_workers)
+            return build.as_drill(cluster, snapshot.paused_workers)
         return cluster
 
     def _limit_on_permanent_losses(self, may_fail: int) -> str:

@@ -6,7 +6,7 @@ A note is advice. It does not affect the cluster's health.
 from pathlib import PurePosixPath
 from shlex import join, quote
 
-from peer.base.reports.health_texts import MAY_BE_LOST
+from peer.base.reports.cluster_status import MAY_BE_LOST
 from peer.base.reports.records import AlertSummary, Reason
 from peer.base.times import iso_time
 from peer.base.words import with_verb

@@ -12,10 +12,10 @@ from typing import Final, NamedTuple
 
 from atoll.base.addresses import is_address, is_loopback
 from peer.base.authorities import expires_soon
-from peer.base.reports import health_texts as texts
 from peer.base.reports.node_status import full_database_disk
 from peer.base.reports.records import Certificate, Reason
 from peer.base.reports.report import Backlog, Report
+from peer.health.status.faults import texts
 from peer.health.status.local import damage_log
 
 Reported = tuple[str, Report, Collection[str]]

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from peer.base.reports import health_texts as texts
 from peer.base.reports.backups import RestoreReport
 from peer.base.reports.records import Reason
+from peer.health.status.faults import texts
 from peer.health.status.members import Snapshot
 
 

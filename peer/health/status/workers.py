@@ -15,7 +15,7 @@ from atoll.errors import AtollError, NotFound, Unavailable
 from peer.base.jobs.workers import Workers
 from peer.base.reports import records
 from peer.base.reports.report import Report, WorkerReport
-from peer.base.reports.work import with_states
+from peer.base.reports.work import kind_of, standing_of
 from peer.health.status.cluster import ClusterView
 from peer.health.status.members import in_order
 from peer.replication import messages
@@ -170,3 +170,15 @@ class WorkersView:
         except AtollError as error:
             return reply(Failed(error.code, str(error)))
         return reply(Items([status.to_map() for status in self._workers.statuses() if status.name in names]))
+
+
+def with_states(answer: records.Workers) -> records.Workers:
+    """Add each worker's state (`standing`) and the summary by kind."""
+    workers: list[records.Worker] = [
+        {"standing": standing_of([worker]), **worker} for worker in answer["workers"]
+    ]
+    by_kind: dict[str, list[records.Worker]] = {}
+    for worker in workers:
+        by_kind.setdefault(worker["worker"], []).append(worker)
+    kinds = [kind_of(group, answer["failed"]) for group in by_kind.values()]
+    return {"kinds": kinds, **answer, "workers": workers}

@@ -6,8 +6,8 @@ import shlex
 from pathlib import Path
 from typing import Literal, NamedTuple
 
-from peer.base.reports.advice import advice, step
 from peer.base.reports.disk_fault import DiskFault
+from peer.health.status.faults.advice import advice, step
 from peer.runtime.cluster_file import left_behind
 from peer.runtime.machine.disk_scan import DiskScan
 from peer.storage.datadir import KEY_FILE, MIRRORED_FILE, USE_FILE

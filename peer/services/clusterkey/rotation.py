@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 
 from atoll.errors import AtollError, Conflict, StartupError, Unavailable, invalid_argument
 from peer.base.jobs.loops import every
-from peer.base.reports.advice import NEW_KEY_ADVICE
+from peer.base.remedies import NEW_KEY_ADVICE
 from peer.identity.accounts.sealing import fingerprint_of
 from peer.replication import messages
 from peer.replication.env import Reply

@@ -11,8 +11,8 @@ import pytest
 
 from atoll.client.methods.people import KeyInfo
 from atoll.client.model import format_time, parse_time
-from peer.base.reports import node_status
 from peer.base.reports.records import Node
+from peer.health.status.standing import with_standing
 from peer.runtime import examine
 from peer.runtime.examine import OK, PROBLEM, WARNING, Finding
 from peer.runtime.settings import PeerConfig
@@ -155,9 +155,7 @@ def test_mixed_versions_full_disks_and_clock_skew_are_reported() -> None:
     """Goal: peers of different versions, almost full disks and wrong clocks are reported."""
 
     def node(name: str, **told: Any) -> Node:
-        return node_status.with_standing(
-            {"name": name, "version": "1", "capacity_bytes": 100, "used_bytes": 10} | told
-        )
+        return with_standing({"name": name, "version": "1", "capacity_bytes": 100, "used_bytes": 10} | told)
 
     assert checkup.versions([node("a"), node("b")]).state == OK
     mixed = checkup.versions([node("a"), node("b", version="2"), node("c")])

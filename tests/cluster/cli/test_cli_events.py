@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from atoll.client import Event
-from peer.base.reports import answers, opinions, work
 from tests.support.api.listening import check
 from tests.support.cluster.world import ClusterWorld
 from tests.support.terminal.recordings import BYTES_MOST, DATA, STORIES
@@ -17,13 +16,12 @@ from tools.cli.cluster.events import recorded as recorded_line
 from tui.source import recorded
 
 MADE_HERE = ("connected", "unreachable")
-JUDGES = {"cluster": answers.with_summary, "views": opinions.with_opinion, "repair": work.with_states}
 
 
 @pytest.mark.parametrize("name", STORIES)
 def test_recorded_events_match_the_api_schema_and_can_be_printed(name: str) -> None:
-    """Goal: every recorded event matches today's description, with the judgements that its older peer lacked, and can
-    be printed as a line. `python -m tests.support.terminal.recordings` records them again."""
+    """Goal: every recorded event matches today's description, and can be printed as a line.
+    `python -m tests.support.terminal.recordings` records them again."""
     path = DATA / f"events-{name}.jsonl"
     assert path.stat().st_size <= BYTES_MOST
     before_s = 0.0
@@ -33,7 +31,7 @@ def test_recorded_events_match_the_api_schema_and_can_be_printed(name: str) -> N
         before_s = at_s
         kinds.add(event.kind)
         if event.kind not in MADE_HERE:
-            check(event.kind, JUDGES.get(event.kind, dict)(event.data))
+            check(event.kind, event.data)
         assert len(as_text(at_s, event).split(maxsplit=2)) == 3, event.kind
     assert {"connected", "hello", "cluster", "ring", "views", "repair", "requests", "log"} <= kinds
 

@@ -21,6 +21,7 @@ import pytest
 from atoll.client.events.following import CONNECTED, UNREACHABLE, Event
 from tests.support.cli.watching import watching
 from tests.support.cluster.world import ClusterWorld
+from tests.support.status.sent import as_sent
 from tests.support.waiting import wait_until
 from tools.cli.cluster import text as cluster_text
 from tools.cli.cluster import watch
@@ -55,7 +56,7 @@ class Listener:
     def hear(self, kind: str, data: Mapping[str, Any], after_s: float = 0.0) -> list[Change]:
         """Apply an event that comes `after_s` seconds after the last one. Returns the changes to report."""
         self.now += after_s
-        return self.changes.apply(Event(kind, data), self.now)
+        return self.changes.apply(Event(kind, as_sent(data) if kind == "cluster" else data), self.now)
 
     def lines(self, kind: str, data: Mapping[str, Any], after_s: float = 0.0) -> list[str]:
         return [change.message for change in self.hear(kind, data, after_s)]
@@ -84,15 +85,15 @@ def reason(message: str, code: str, **more: Any) -> dict[str, Any]:
 
 
 def test_status_prints_the_summary_and_remedies_before_the_verdict() -> None:
-    """Goal: `status` begins with the summary, its questions and answers, and what to do. The verdict and its reasons follow.
-    Without a summary, as from earlier versions, the rest is still printed."""
+    """Goal: `status` begins with the summary, its questions and answers, and what to do. The verdict follows."""
     words = [("Can people work?", "Yes", "all answer"), ("May another peer fail?", "Not now", "no")]
     answers = [{"question": q, "answer": a, "because": b, "look": "fine"} for q, a, b in words]
     remedies = [{"code": "peer_down", "remedy": "Start h2 again."}, {"code": "disk_slow", "remedy": "Look."}]
     summary = {"title": "Working", "told": "h2 is down.", "answers": answers, "remedies": remedies}
+    summary |= {"advice": ["Start h2 again.", "Look."], "tolerance": "tolerates 1 failure now"}
     ill = HEALTHY | {"verdict": "degraded", "tolerates": 1, "reasons": [reason("h2 is dead", "peer_down")]}
     verdict = ["degraded: tolerates 1 failure now, seen by peer-1", "  h2 is dead (peer_down)"]
-    assert list(cluster_text.summary(cluster_text.judged(ill | {"summary": summary}))) == [
+    assert list(cluster_text.summary(as_sent(ill) | {"summary": summary})) == [
         "Working. h2 is down.",
         "",
         "Can people work?        Yes      all answer",
@@ -100,12 +101,6 @@ def test_status_prints_the_summary_and_remedies_before_the_verdict() -> None:
         "",
         "To do: Start h2 again.",
         *verdict,
-    ]
-    assert list(cluster_text.summary(cluster_text.judged(ill))) == [
-        'To do: Start that peer again. If that cannot be done, see "A dead peer" in docs/troubleshoot.md.',
-        verdict[0],
-        "Every object has its 3 copies.",
-        verdict[1],
     ]
 
 
@@ -310,18 +305,6 @@ def test_a_connected_peer_that_sends_no_news_is_reported_once(listener: Listener
     assert listener.changes.tick(listener.now + 100) == []
 
 
-def test_the_warning_that_no_failure_is_tolerated_is_not_duplicated() -> None:
-    """Goal: the command adds the warning that no further failure is tolerated, unless the peer already sent it."""
-
-    def warnings(**changed: Any) -> list[Any]:
-        return cluster_text.judged(HEALTHY | changed)["warnings"]
-
-    assert [one["code"] for one in warnings(tolerates=0, verdict="degraded")] == ["no_failures_tolerated"]
-    own = [reason("its own words", "no_failures_tolerated")]
-    assert warnings(tolerates=0, verdict="degraded", warnings=own) == own
-    assert warnings(tolerates=0, verdict="unavailable") == warnings(tolerates=1) == []
-
-
 async def replayed(*events: Event) -> AsyncIterator[Event]:
     for event in events:
         yield event
@@ -329,9 +312,9 @@ async def replayed(*events: Event) -> AsyncIterator[Event]:
 
 STORY = (
     Event(CONNECTED, {"url": "http://h1:7401", "before": None, "why": None}),
-    Event("cluster", HEALTHY),
+    Event("cluster", as_sent(HEALTHY)),
     Event("repair", {"workers": []}),
-    Event("cluster", with_node(2, state="dead", name="peer\x1b[31m-2\r")),
+    Event("cluster", as_sent(with_node(2, state="dead", name="peer\x1b[31m-2\r"))),
     Event("news of a later version", {"odd": 1}),
 )
 
@@ -361,7 +344,7 @@ def test_json_output_has_one_document_on_each_line(monkeypatch: pytest.MonkeyPat
     documents = [json.loads(line) for line in written(watch.as_json, monkeypatch).splitlines()]
     assert [one["kind"] for one in documents] == ["connected", "state", "workers", "peer"]
     assert all(re.fullmatch(STAMP, one["time"]) for one in documents)
-    assert documents[1]["cluster"] == HEALTHY and documents[3]["state"] == "dead"
+    assert documents[1]["cluster"] == as_sent(HEALTHY) and documents[3]["state"] == "dead"
 
 
 def test_name_output_has_only_the_verdicts(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -26,8 +26,10 @@ from aiohttp import web
 
 from atoll.base.batches import MSGPACK
 from atoll.base.etag import etag_of, etag_of_parts
-from peer.base.reports.opinions import with_opinion
+from peer.health.status.opinions import with_opinion
+from peer.health.status.workers import with_states
 from tests.support.ports import Block
+from tests.support.status.sent import as_sent
 from tools.dev.layout import Layout
 
 KEPT = ("x-atoll-meta-", "cache-control", "content-encoding", "x-atoll-cut")
@@ -300,7 +302,7 @@ class FakePeer:
                 }
             )
         if path.startswith("/v1/cluster/workers"):
-            return web.json_response(store.workers(request, path))
+            return web.json_response(with_states(store.workers(request, path)))
         if path == "/v1/cluster/views":
             views = [
                 {**member, "answers": True, "believes": store.believes, "heard_s": {}} for member in members
@@ -408,29 +410,36 @@ class FakeCluster:
     def view(self, asked: FakePeer, nodes: list[dict[str, Any]]) -> dict[str, Any]:
         """The answer of the peer `asked` about the cluster."""
         healthy = self.verdict == "healthy"
-        return {
-            "cluster_id": "c" * 32,
-            "time": format_time(datetime.now(UTC)),
-            "peer": {"id": asked.entry(asked)["id"], "name": asked.name, "version": "0.1.0", "uptime_s": 5.0},
-            "verdict": self.verdict,
-            "reasons": [] if healthy else [{"code": "PeerDead", "message": "peer-2 is dead"}],
-            "tolerates": 1 if healthy else 0,
-            "redundancy": {
-                "whole": healthy,
-                "lacking": 0 if healthy else 12,
-                "objects": 60,
-                "left_s": None,
-                "message": "Every object has its 3 copies."
-                if healthy
-                else "About 12 of 60 objects lack a copy.",
-            },
-            "epoch": {"generation": 0, "number": 3, "kind": "final"},
-            "replicas": self.replicas,
-            "partition_power": 3,
-            "chunk_bytes": CHUNK_BYTES,
-            "partitions": {"total": 8, "full": 8 if healthy else 0, "degraded": 0, "unavailable": 0},
-            "nodes": nodes,
-        }
+        return as_sent(
+            {
+                "cluster_id": "c" * 32,
+                "time": format_time(datetime.now(UTC)),
+                "peer": {
+                    "id": asked.entry(asked)["id"],
+                    "name": asked.name,
+                    "version": "0.1.0",
+                    "uptime_s": 5.0,
+                },
+                "verdict": self.verdict,
+                "reasons": [] if healthy else [{"code": "PeerDead", "message": "peer-2 is dead"}],
+                "tolerates": 1 if healthy else 0,
+                "redundancy": {
+                    "whole": healthy,
+                    "lacking": 0 if healthy else 12,
+                    "objects": 60,
+                    "left_s": None,
+                    "message": "Every object has its 3 copies."
+                    if healthy
+                    else "About 12 of 60 objects lack a copy.",
+                },
+                "epoch": {"generation": 0, "number": 3, "kind": "final"},
+                "replicas": self.replicas,
+                "partition_power": 3,
+                "chunk_bytes": CHUNK_BYTES,
+                "partitions": {"total": 8, "full": 8 if healthy else 0, "degraded": 0, "unavailable": 0},
+                "nodes": nodes,
+            }
+        )
 
     def console(self) -> dict[str, Any]:
         """What every user may know about the cluster."""

@@ -29,8 +29,8 @@ import pytest
 from atoll.client import AsyncClient, Client, Event, Profile
 from atoll.client.model import TAGS
 from atoll.client.protocol.calls import Call
-from peer.base.reports.opinions import with_opinion
 from peer.base.reports.records import Backup, BackupCheck
+from peer.health.status.opinions import with_opinion
 from peer.runtime.machine.settings import MachineConfig
 from peer.runtime.settings import PeerConfig
 from tests.support.network.certificates import key_pem, new_authority

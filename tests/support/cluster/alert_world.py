@@ -7,10 +7,10 @@ import runpy
 from functools import partial
 
 from atoll.base.backoff import Backoff
-from peer.base.reports.summary import facts
 from peer.health.alerts.notifier import AlertTimes
 from peer.health.alerts.service import Alerts
 from peer.health.status.local import damage_log
+from peer.health.status.summary import facts
 from peer.runtime import assembly
 from peer.runtime.machine import supervisor
 from peer.runtime.machine.outage import Outage

@@ -14,7 +14,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from peer.base.reports.summary.facts import MOVING_CODES
+from peer.base.reports.cluster_status import MOVING_CODES
 from tests.support.drill.faults import FAULTS, FIRST, OF_DISKS, OF_LINKS, OF_TARGETS
 from tests.support.drill.operator import Operator
 from tests.support.drill.rig import SHAPES, DrillRig

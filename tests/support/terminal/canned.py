@@ -14,6 +14,7 @@ from textual.pilot import Pilot
 
 from atoll.client import Event
 from peer.health.status.self_healing import mechanisms
+from tests.support.status.sent import as_sent
 from tests.support.terminal.headless import SKIPPED_S, run_quickly
 from tests.support.waiting import DEADLINE_S
 from tui.app import TopApp
@@ -76,18 +77,22 @@ def cluster(**changes: Any) -> dict[str, Any]:
         "partitions": {"total": 4096, "full": 4096, "degraded": 0, "unavailable": 0},
         "nodes": [node(1), node(2), node(3)],
     }
-    return answer | changes
+    sent: dict[str, Any] = as_sent(answer | changes)
+    if "redundancy" not in changes:  # title and answers would rest on a figure that the test has not given
+        sent["summary"] |= {"title": "", "told": "", "answers": []}
+    return sent
 
 
-def degraded() -> dict[str, Any]:
+def degraded(**changes: Any) -> dict[str, Any]:
     """The answer of `cluster` with peer-2 dead."""
-    return cluster(
-        verdict="degraded",
-        reasons=[{"code": "PeerDead", "message": "peer-2 is dead: 4,096 partitions lack a copy"}],
-        tolerates=0,
-        partitions={"total": 4096, "full": 0, "degraded": 4096, "unavailable": 0},
-        nodes=[node(1), node(2, "dead", used_bytes=None, last_heard_s=75.0), node(3)],
-    )
+    answer = {
+        "verdict": "degraded",
+        "reasons": [{"code": "PeerDead", "message": "peer-2 is dead: 4,096 partitions lack a copy"}],
+        "tolerates": 0,
+        "partitions": {"total": 4096, "full": 0, "degraded": 4096, "unavailable": 0},
+        "nodes": [node(1), node(2, "dead", used_bytes=None, last_heard_s=75.0), node(3)],
+    }
+    return cluster(**answer | changes)
 
 
 def ring(members: int = 3) -> dict[str, Any]:

@@ -16,6 +16,8 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
 
+from peer.health.status.opinions import with_opinion
+from peer.health.status.workers import with_states
 from tests.support.terminal.canned import cluster, node
 
 Told = tuple[float, str, dict[str, Any]]
@@ -63,11 +65,15 @@ def story(peers: int, seconds: int, seed: int = 1) -> Iterator[Told]:
             "epoch": epoch, "partition_power": POWER, "replicas": REPLICAS, "members": members, "owners": owners,
             "before": owners, "pending": bitmap(pending),
         }  # fmt: skip
-        yield float(second), "views", {"members": members, "views": [view(one, gone, rng) for one in nodes]}
+        yield (
+            float(second),
+            "views",
+            with_opinion({"members": members, "views": [view(one, gone, rng) for one in nodes]}),
+        )
         yield (
             float(second),
             "repair",
-            {"workers": [w for one in nodes for w in workers(one, rng)], "failed": []},
+            with_states({"workers": [w for one in nodes for w in workers(one, rng)], "failed": []}),
         )
         yield float(second), "requests", requests(nodes, rng, second)
         peer = rng.choice(members)

@@ -36,7 +36,11 @@ class Obeying:
             await self.go.wait()
         if error := self.refusals.get(f"{action} plan" if plan else action):
             raise error
-        return MOVES | {"applied": not plan}
+        afterwards = "Afterwards 3 peers keep 3 copies of everything, of which 1 may fail."
+        return MOVES | {
+            "applied": not plan,
+            "outlook": {"fills": {}, "overfull": "", "afterwards": afterwards},
+        }
 
     async def command_workers(
         self, verb: str, worker: str = "all", *, node: str | None = None

@@ -10,7 +10,13 @@ from typing import Any
 from hypothesis import given
 from hypothesis import strategies as st
 
-from peer.base.reports.partitions import (
+from tests.support.terminal.canned import JSON, cluster, node, ring
+from tui import reading
+from tui.model import cluster_of
+from tui.partitions.bands import Run, bands_of, bars_of, cells_of, groups_of, runs_of
+from tui.partitions.heatmap import next_trouble
+from tui.partitions.owners import moves_of
+from tui.partitions.ranks import (
     CLASSES,
     DEGRADED,
     FULL,
@@ -29,12 +35,6 @@ from peer.base.reports.partitions import (
     standing_of,
     with_pending,
 )
-from tests.support.terminal.canned import JSON, cluster, node, ring
-from tui import reading
-from tui.model import cluster_of
-from tui.partitions.bands import Run, bands_of, bars_of, cells_of, groups_of, runs_of
-from tui.partitions.heatmap import next_trouble
-from tui.partitions.owners import moves_of
 
 PLACES = st.integers(1, 260)
 

@@ -8,14 +8,6 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from peer.base.reports.partitions import (
-    CLASSES,
-    parse_ring,
-    pending_in,
-    ranks_of,
-    standing_of,
-    with_pending,
-)
 from tests.support.terminal.canned import JSON, cluster, degraded, node, ring
 from tui import reading
 from tui.dashboard.circle import Arc, draw, texture_of
@@ -30,6 +22,14 @@ from tui.model import (
     share_words,
     shares,
     size_words,
+)
+from tui.partitions.ranks import (
+    CLASSES,
+    parse_ring,
+    pending_in,
+    ranks_of,
+    standing_of,
+    with_pending,
 )
 from tui.state import State
 from tui.widgets.rows import fitting
@@ -85,7 +85,11 @@ def test_missing_values_are_unknown_rather_than_healthy_or_zero() -> None:
     )
     assert (seen.summary["title"], seen.summary["answers"]) == ("", [])
     bare = cluster_of({"nodes": [{"name": "x"}], "verdict": "splendid"})
-    assert bare.look.word == "UNKNOWN" and bare.peers[0].look.word == "not seen yet"
+    assert (
+        bare.look.word == "UNKNOWN"
+        and bare.peers[0].look.word == "unknown"
+        and bare.peers[0].standing["down"]
+    )
     assert not {"used_bytes", "share"} & bare.peers[0].node.keys()
 
 

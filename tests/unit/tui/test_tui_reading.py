@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 
 from atoll.client import Event
-from peer.base.reports.partitions import standing_of
 from tests.support.terminal.obeying import MOVES
 from tests.support.terminal.snapshots import told
 from tui import reading
@@ -20,6 +19,7 @@ from tui.dashboard.reasons import reason_lines
 from tui.members.matrix import differing
 from tui.members.peers import PEER_COLUMNS, SORTS, PeerRow, ordered
 from tui.model import headline
+from tui.partitions.ranks import standing_of
 from tui.state import State
 
 

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from itertools import count, takewhile
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from atoll.client.events.following import CONNECTED, UNREACHABLE, Event
 from peer.base.words import seconds_text
@@ -91,7 +91,7 @@ class Changes:
             return []
         self._heard, self._stale = (now, self._wall()), False
         changes: list[Change] = []  # also looks for progress that was held back and is now due
-        if (cluster := cluster_text.judged(data) if event.kind == "cluster" else self.cluster) is not None:
+        if (cluster := cast("Cluster", data) if event.kind == "cluster" else self.cluster) is not None:
             changes += self._cluster(cluster, data, now)
         if (workers := data["workers"] if event.kind == "repair" else self.workers) is not None:
             changes += self._repair(workers, now)

@@ -13,11 +13,11 @@ from atoll.client.model import ClusterInfo, NodeInfo, parse_time
 from atoll.client.sync import Client
 from atoll.client.trust import FOR_OTHER_NAMES
 from atoll.errors import AtollError, Denied, Unavailable
-from peer.base.reports.health_texts import MAY_BE_LOST
-from peer.base.reports.health_texts import remedy as remedy_of
+from peer.base.remedies import BY_ITSELF, PAUSED
+from peer.base.reports.cluster_status import MAY_BE_LOST
 from peer.base.reports.node_status import FINE, MAX_SKEW_S, URGENT, free_bytes, used_part
-from peer.base.reports.summary.todo import BY_ITSELF, PAUSED
 from peer.base.words import names
+from peer.health.status.faults.texts import remedy as remedy_of
 from peer.runtime.examine import OK, PROBLEM, WARNING, Finding, certificate_names
 from tools.cli.cluster import text
 from tools.clikit.exits import remedy, sentence
@@ -55,7 +55,7 @@ def of_cluster(
             "cluster", PROBLEM, sentence(problem), remedy(problem) or "start its peers, or give --endpoint"
         )
         return
-    cluster = text.judged(info.raw)
+    cluster = cast("Cluster", info.raw)
     yield from health(cluster)
     yield from _peer_reachability(client)
     certificates = _fetch_certificates(client, info.nodes)

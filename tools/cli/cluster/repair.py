@@ -14,7 +14,8 @@ from atoll.client.model import parse_time
 from atoll.client.sync import Client
 from atoll.errors import Invalid
 from peer.base.bandwidths import bandwidth_text, parse_bandwidth
-from peer.base.reports.health_texts import ORIGINAL_DISKS, RECHECKING
+from peer.base.remedies import ORIGINAL_DISKS
+from peer.base.reports.cluster_status import RECHECKING
 from peer.base.words import counted, listed, progress_text, rate_text, seconds_text
 from tools.cli.cluster.text import coding, redundancy
 from tools.clikit.candidates import peers

@@ -7,7 +7,7 @@ from typing import Any
 import click
 
 from atoll.errors import AtollError, Conflict
-from peer.base.reports.advice import NEW_KEY_ADVICE
+from peer.base.remedies import NEW_KEY_ADVICE
 from tools.clikit.common_options import confirms, connects, lists
 from tools.clikit.exits import PARTLY, REFUSED
 from tools.clikit.output import count_text, emit_one

@@ -7,6 +7,7 @@ import sys
 import time
 from dataclasses import replace
 from importlib import import_module
+from typing import TYPE_CHECKING, cast
 
 import click
 
@@ -21,6 +22,9 @@ from tools.clikit.exits import DEGRADED, DOWN, sentence
 from tools.clikit.output import Column, clean, emit_one, is_for_people, print_table, write
 from tools.clikit.rules import excludes, needs
 from tools.clikit.session import connect, note
+
+if TYPE_CHECKING:
+    from peer.base.reports.records import Cluster
 
 _HEALTH = {"healthy": 0, "degraded": DEGRADED}
 MINOR_COLUMNS = ("EPOCH", "RING", "FLAGS", "ZONE")
@@ -71,7 +75,7 @@ def _show(client: Client, plain: bool) -> None:
         emit_one({**info.raw, **workers}, info.verdict, [])
     elif plain:
         for line in (
-            *text.everything(text.judged(info.raw)),
+            *text.everything(cast("Cluster", info.raw)),
             *text.workers(client.workers().get("workers", ())),
         ):
             write(clean(line))
@@ -80,7 +84,7 @@ def _show(client: Client, plain: bool) -> None:
 
 
 def _show_table(info: ClusterInfo) -> None:
-    cluster = text.judged(info.raw)
+    cluster = cast("Cluster", info.raw)
     for line in text.summary(cluster, for_people=is_for_people()):
         write(clean(line))
     write("")
@@ -179,7 +183,7 @@ def _fetch_health(client: Client) -> tuple[str, dict[str, object], list[str]]:
     except AtollError:  # such as missing keys; a peer gives the bare verdict to anyone
         verdict = client.health()
         return verdict, {"verdict": verdict}, []
-    cluster = text.judged(info.raw)
+    cluster = cast("Cluster", info.raw)
     reasons, warnings = cluster["reasons"], cluster["warnings"]
     record: dict[str, object] = {"verdict": info.verdict, "tolerates": info.tolerates, "reasons": reasons}
     record |= {"warnings": warnings, "redundancy": info.raw.get("redundancy")}

@@ -1,17 +1,14 @@
-"""Describes the state of a cluster in plain sentences, for the heads of tables, screen readers and logs. Pure functions.
-
-Fields that an older peer does not report are left out or called unknown.
-"""
+"""Describes the state of a cluster in plain sentences, for the heads of tables, screen readers and logs. Pure functions."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING
 
 from atoll.base.display import size_text
 from atoll.client.model import parse_time
+from peer.base.reports.cluster_status import is_only_moving, repeats_tolerance
 from peer.base.reports.node_status import DOWN_WORDS, fragments_to_show, free_bytes
-from peer.base.reports.summary.facts import is_only_moving, repeats_tolerance
 from peer.base.words import counted, rate_text, seconds_text, share_text, used_text
 from tools.clikit.output import time_text
 
@@ -20,7 +17,6 @@ if TYPE_CHECKING:
         Chunk,
         ChunkCopy,
         Cluster,
-        ClusterFacts,
         Fragment,
         Machine,
         Node,
@@ -30,13 +26,6 @@ if TYPE_CHECKING:
 
 TITLES = ("MACHINE, DISK", "PEER", "STATE", "USED", "FREE", "SHARE", "API")
 CHUNK_TITLES = ("CHUNK", "PARTITION", "SIZE", "STORED AS", "WHERE")
-
-
-def judged(answer: Mapping[str, object]) -> Cluster:
-    """Complete the answer of GET /v1/cluster with the summary that an older peer does not send."""
-    from peer.base.reports import answers  # slow to import, and `repair status` does not need it
-
-    return answers.with_summary(cast("ClusterFacts", answer))
 
 
 def verdict(cluster: Cluster) -> str:
@@ -160,13 +149,12 @@ def summary(cluster: Cluster, *, for_people: bool = False) -> Iterator[str]:
     `for_people` leaves out the lines that repeat the title or an answer, and that scripts may search for.
     """
     overview = cluster["summary"]
-    if overview["title"]:
-        yield f"{overview['title']}. {overview['told']}"
-        yield ""
-        rows = [(entry["question"], entry["answer"], entry["because"]) for entry in overview["answers"]]
-        columns = [max(map(len, texts)) for texts in zip(*rows, strict=True)]
-        yield from ("  ".join(map(str.ljust, cells, columns, strict=False)).rstrip() for cells in rows)
-        yield ""
+    yield f"{overview['title']}. {overview['told']}"
+    yield ""
+    rows = [(entry["question"], entry["answer"], entry["because"]) for entry in overview["answers"]]
+    columns = [max(map(len, texts)) for texts in zip(*rows, strict=True)]
+    yield from ("  ".join(map(str.ljust, cells, columns, strict=False)).rstrip() for cells in rows)
+    yield ""
     faults = {reason["code"] for reason in cluster["reasons"]}
     later = {
         remedy["remedy"]
@@ -177,12 +165,9 @@ def summary(cluster: Cluster, *, for_people: bool = False) -> Iterator[str]:
     yield from (f"To do: {line}" for line in overview["advice"] if line not in later)
     yield from filter(None, [space(cluster), scrubbed(cluster, for_people=for_people), round_trips(cluster)])
     yield from (f"backup {backup['name']}: {backup['message']}" for backup in cluster.get("backups", ()))
-    is_brief = for_people and bool(overview["title"])
-    warnings = [warning for warning in cluster["warnings"] if not (is_brief and repeats_tolerance(warning))]
-    if not is_brief or cluster["verdict"] != "healthy" or warnings:
+    warnings = [warning for warning in cluster["warnings"] if not (for_people and repeats_tolerance(warning))]
+    if not for_people or cluster["verdict"] != "healthy" or warnings:
         yield f"{_headline(cluster)}, seen by {cluster['peer']['name']}"
-    if (redundancy_text := redundancy(cluster)) and not overview["title"]:
-        yield redundancy_text
     yield from (f"  {coded(reason)}" for reason in (*cluster["reasons"], *warnings))
     yield from (f"Note: {note['message']}" for note in cluster.get("notes", ()))
     if offered := offer(cluster):

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from peer.base.reports import health_texts as texts
-from peer.base.reports.advice import Advice, advice, step
 from peer.base.reports.node_status import FILLING
 from peer.base.reports.records import DatabaseDisk, Reason, Room
 from peer.health.status.capacity import forecast, room
+from peer.health.status.faults import texts
+from peer.health.status.faults.advice import Advice, advice, step
 from peer.health.status.members import Snapshot
 
 MAX_GROWTH_FACTOR = 10

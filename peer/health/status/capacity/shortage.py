@@ -12,12 +12,13 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import lru_cache
 
-from peer.base.reports import health_texts as texts
-from peer.base.reports.advice import Step, advice, step, with_alternative
 from peer.base.reports.records import Reason
+from peer.base.reports.steps import Step
 from peer.health.status.capacity import forecast
 from peer.health.status.capacity.room import capacity_of, free_bytes, rounded_coarsely
 from peer.health.status.capacity.space import held_by_old_segments
+from peer.health.status.faults import texts
+from peer.health.status.faults.advice import advice, step, with_alternative
 from peer.health.status.members import Snapshot, in_order
 from peer.storage.datadir import floor_bytes
 from ring.expansion import TARGET_FILL, Load, disks_needed

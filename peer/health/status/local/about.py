@@ -17,10 +17,10 @@ from atoll.base.addresses import redacted
 from peer.base import erasure
 from peer.base.failures import FAILURES
 from peer.base.machine import is_service
-from peer.base.reports.health_texts import NO_DELETIONS
 from peer.base.reports.records import Certificate, DatabaseDisk, Doubt, Pool, Process
 from peer.base.reports.report import DiskReport, MachineReport, Report
 from peer.health.status import distances
+from peer.health.status.faults.texts import NO_DELETIONS
 from peer.health.status.local.arrivals import ARRIVALS
 from peer.health.status.local.installation import start_problem
 from peer.health.status.local.interface import interface_of

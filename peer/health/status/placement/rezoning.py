@@ -17,8 +17,9 @@ from typing import Protocol
 
 from atoll.errors import AtollError
 from peer.base.machine import Board
-from peer.base.reports.advice import Step, step
+from peer.base.reports.steps import Step
 from peer.health.status.capacity import forecast
+from peer.health.status.faults.advice import step
 from peer.health.status.members import Snapshot
 from peer.health.status.tolerance.zones import RealZonesEpoch
 from peer.replication.replica import Replica

@@ -11,12 +11,12 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Final
 
 from atoll.errors import NotFound, invalid_argument
-from peer.base.reports import plans
 from peer.base.reports.records import Node, RingChange, Terms
 from peer.base.words import counted, names
 from peer.health.status.capacity import forecast
 from peer.health.status.capacity.forecast import Stored
 from peer.health.status.cluster import ClusterView
+from peer.health.status.placement.outlook import with_outlook
 from peer.health.status.placement.ringview import epoch_of
 from peer.health.status.tolerance.recoding import percent
 from peer.replication.agreement.proposals import RingRefused
@@ -254,7 +254,7 @@ class RingAdmin:
             planned = self._with_comparison(planned, nodes, origin, wanted, data, about_code)
         else:
             afterwards = self._view.describe_tolerance_after(wanted) if wanted.members != base.members else ""
-            planned = plans.with_assessment(planned, nodes, wanted.replicas, leaving, afterwards=afterwards)
+            planned = with_outlook(planned, nodes, wanted.replicas, leaving, afterwards=afterwards)
         outlook, warnings = planned["outlook"], self._backup_warnings(base, wanted)
         outlook["afterwards"] = " ".join([outlook["afterwards"], *warnings]).strip()
         if plan:
@@ -404,7 +404,7 @@ class RingAdmin:
             if member_id in receivers or fill > fills_now.get(member_id, 0)
         }
         afterwards = " ".join(filter(None, sentences))
-        planned = plans.with_assessment(planned, nodes, replicas=None, afterwards=afterwards, fills=fills)
+        planned = with_outlook(planned, nodes, replicas=None, afterwards=afterwards, fills=fills)
         stored_bytes = round(per_partition.total * base.table.partitions)
         planned["outlook"].update({"before": before, "after": after, "stored_bytes": stored_bytes})
         return planned

@@ -11,14 +11,15 @@ from __future__ import annotations
 from typing import NoReturn
 
 from peer.base.jobs.loops import every
-from peer.base.reports.health_texts import STARTING
+from peer.base.reports.cluster_status import codes_of
 from peer.base.reports.node_status import DISK_CODES, is_skewed
 from peer.base.reports.records import Coding, Health, Level
-from peer.base.reports.summary.facts import START_CODES, codes_of, have_just_started
 from peer.base.words import counted
 from peer.health.status.cluster import ClusterView
 from peer.health.status.disks import problem_text
+from peer.health.status.faults.texts import STARTING
 from peer.health.status.members import Snapshot
+from peer.health.status.summary.facts import START_CODES, have_just_started
 from peer.health.status.timeline.journal import CLOCK, DISK, ERROR, INFO, REPAIR, RING, WARNING, Journal
 from peer.health.status.verdict.clocks import skew_of
 from peer.replication.replica import Replica

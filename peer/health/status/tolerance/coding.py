@@ -5,9 +5,10 @@ from __future__ import annotations
 from functools import cached_property
 
 from peer.base.erasure import PLAIN
-from peer.base.reports import health_texts as texts
-from peer.base.reports.advice import Step, step
 from peer.base.reports.records import Coding, Reason
+from peer.base.reports.steps import Step
+from peer.health.status.faults import texts
+from peer.health.status.faults.advice import step
 from peer.health.status.members import Snapshot
 from peer.health.status.tolerance import recoding
 from peer.health.status.tolerance.coded_tolerance import CodedTolerance

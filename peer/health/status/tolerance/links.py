@@ -10,8 +10,8 @@ from collections.abc import Collection, Iterable
 from statistics import mean
 from typing import Final
 
-from peer.base.reports import health_texts as texts
 from peer.base.reports.records import Reason
+from peer.health.status.faults import texts
 from peer.health.status.members import Snapshot
 
 MAX_TOLD: Final = 30

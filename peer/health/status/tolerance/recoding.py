@@ -10,9 +10,9 @@ from __future__ import annotations
 from typing import Final
 
 from atoll.base.uncoded import CODER_WAITS
-from peer.base.reports import health_texts as texts
 from peer.base.reports.report import WorkerReport
 from peer.health.status.capacity import forecast
+from peer.health.status.faults import texts
 from peer.health.status.members import Snapshot
 from peer.health.status.tolerance.seatmap import SeatMap
 from ring.members import ACTIVE

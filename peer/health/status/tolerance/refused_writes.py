@@ -6,8 +6,8 @@ may store them in place of owners.
 
 from __future__ import annotations
 
-from peer.base.reports.summary.facts import Refused
 from peer.health.status.members import Snapshot
+from peer.health.status.summary.facts import Refused
 from peer.health.status.verdict.assessment import Partitions
 from peer.replication.replica import Replica
 from ring.zones import Quorum

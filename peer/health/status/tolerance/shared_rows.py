@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from peer.base.reports import health_texts as texts
 from peer.base.reports.records import Reason
 from peer.base.words import names
+from peer.health.status.faults import texts
 from peer.health.status.members import Snapshot
 from peer.storage.datadir import MIRRORED_FILE
 

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable
 
 from peer.base.reports import records
-from peer.base.reports.health_texts import renew_certificate
+from peer.health.status.faults.texts import renew_certificate
 from peer.health.status.members import Snapshot
 from peer.health.status.reasons import warnings_of
 from peer.health.status.tolerance.coding import Coded

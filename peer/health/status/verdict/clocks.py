@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from peer.base.reports import health_texts as texts
 from peer.base.reports.node_status import is_skewed
 from peer.base.reports.records import Reason
+from peer.health.status.faults import texts
 from peer.health.status.members import Snapshot
 from ring.eviction import duration_text
 

@@ -8,14 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from peer.base.reports import health_texts as texts
-from peer.base.reports.advice import advice, for_services
-from peer.base.reports.answers import no_tolerance_warning
 from peer.base.reports.records import Coding, Health, Reason, Verdict
-from peer.base.reports.summary.causes import one_of
 from peer.health.status.capacity import shortage
+from peer.health.status.faults import texts
+from peer.health.status.faults.advice import advice, for_services
 from peer.health.status.members import Snapshot
 from peer.health.status.placement import rezoning
+from peer.health.status.summary.build import no_tolerance_warning
+from peer.health.status.summary.causes import one_of
 from peer.health.status.tolerance.coding import Coded
 from peer.health.status.verdict import machines, missing, peer_remedies, rules, stalled_disks
 from peer.health.status.verdict.assessment import Assessment, Partitions

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from peer.base.reports import health_texts as texts
 from peer.base.reports.records import Reason
+from peer.health.status.faults import texts
 from peer.health.status.members import Snapshot
 from ring.members import Member
 

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from shlex import join
 
-from peer.base.reports.advice import Step, step
+from peer.base.reports.steps import Step
+from peer.health.status.faults.advice import step
 from peer.health.status.members import Snapshot
 from peer.health.status.tolerance.zones import RealZonesEpoch
 from peer.health.status.verdict.outages import Outage

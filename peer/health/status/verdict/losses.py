@@ -8,12 +8,13 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Iterable
 
-from peer.base.reports import health_texts as texts
+from peer.base.remedies import ORIGINAL_DISKS
 from peer.base.reports.records import Losses, Reason
 from peer.base.reports.report import LossReport, Report
-from peer.base.reports.summary.facts import START_S
 from peer.base.times import iso_time
+from peer.health.status.faults import texts
 from peer.health.status.members import Snapshot
+from peer.health.status.summary.facts import START_S
 from peer.health.status.tolerance.reach import cut_from
 from peer.replication.healing.scrub import Scrub
 from ring.members import Member
@@ -90,7 +91,7 @@ def may_lose_data(snapshot: Snapshot, members: Collection[str], further: int = 0
 
 
 def _originals_first(reason: Reason, otherwise: str) -> Reason:
-    remedy = f"{texts.ORIGINAL_DISKS} Otherwise {otherwise}."
+    remedy = f"{ORIGINAL_DISKS} Otherwise {otherwise}."
     changed = reason | {"remedy": remedy}
     changed.pop("steps", None)
     return changed

@@ -6,9 +6,9 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from typing import Final
 
-from peer.base.reports import health_texts as texts
 from peer.base.reports.node_status import CAUTION, FINE, URGENT
 from peer.base.reports.records import Disk, Machine, Node, Reason, Severity
+from peer.health.status.faults import texts
 from peer.health.status.members import Snapshot
 from peer.health.status.tolerance.coding import Coded
 from peer.health.status.tolerance.spread import Spread

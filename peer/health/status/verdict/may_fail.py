@@ -9,10 +9,11 @@ their data, so that neither goes on with stale data.
 
 from __future__ import annotations
 
-from peer.base.reports import health_texts as texts
-from peer.base.reports.advice import Step, advice
 from peer.base.reports.records import Reason
+from peer.base.reports.steps import Step
 from peer.health.status.capacity.shortage import steps_for_room
+from peer.health.status.faults import texts
+from peer.health.status.faults.advice import advice
 from peer.health.status.members import Snapshot
 from peer.health.status.tolerance.spread import Spread
 from peer.health.status.verdict.peer_remedies import add_machine, machine_argument

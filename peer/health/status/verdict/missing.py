@@ -7,11 +7,12 @@ without a majority. Then there is one plan for all outages, in which the steps t
 
 from __future__ import annotations
 
-from peer.base.reports.advice import Step, advice, step, with_alternative
 from peer.base.reports.node_status import DISK_CODES
 from peer.base.reports.records import Reason
+from peer.base.reports.steps import Step
 from peer.base.words import with_verb
 from peer.health.status.distances import are_far
+from peer.health.status.faults.advice import advice, step, with_alternative
 from peer.health.status.members import Snapshot
 from peer.health.status.verdict import last_resort
 from peer.health.status.verdict.outages import Outage, find_outages, step_to_check_network

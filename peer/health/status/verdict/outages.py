@@ -6,10 +6,11 @@ import errno
 import os
 from shlex import join
 
-from peer.base.reports.advice import Step, step, with_alternative
+from peer.base.reports.steps import Step
 from peer.health.status.capacity.database_disks import database_disks
 from peer.health.status.disks import FORMER_DISK_REMARK
 from peer.health.status.distances import are_far
+from peer.health.status.faults.advice import step, with_alternative
 from peer.health.status.members import Snapshot
 from peer.health.status.verdict.peer_remedies import absent, machine_argument, removable
 from ring.members import Member

@@ -7,10 +7,11 @@ from shlex import quote
 
 from atoll.base.addresses import is_loopback
 from peer.base.remedies import TWO_MACHINES
-from peer.base.reports.advice import GO_ALONG as GIVE_SAME_OPTIONS
-from peer.base.reports.advice import INVITATION, Advice, Step, advice, step
-from peer.base.reports.health_texts import OLD_VERSION
-from peer.base.reports.health_texts import remedy as usual_remedy
+from peer.base.reports.steps import Step
+from peer.health.status.faults.advice import GO_ALONG as GIVE_SAME_OPTIONS
+from peer.health.status.faults.advice import INVITATION, Advice, advice, step
+from peer.health.status.faults.texts import OLD_VERSION
+from peer.health.status.faults.texts import remedy as usual_remedy
 from peer.health.status.members import Snapshot
 from peer.health.status.tolerance.coding import add_disks_step
 from ring.changes import too_few_for

@@ -17,10 +17,10 @@ from typing import Literal, NamedTuple
 
 from peer.base.pace import longest
 from peer.base.reports import records
-from peer.base.reports.health_texts import rough_duration, share_text
 from peer.base.reports.node_status import full_database_disk
 from peer.base.reports.report import WorkerReport
 from peer.base.words import counted, listed, names
+from peer.health.status.faults.texts import rough_duration, share_text
 from peer.health.status.members import Snapshot
 from peer.health.status.placement.ringview import RingView
 from peer.health.status.reasons import read_only

@@ -10,10 +10,11 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final
 
 from atoll.base.addresses import address_text
-from peer.base.reports import health_texts as texts
+from peer.base.reports.cluster_status import MAY_BE_LOST
 from peer.base.reports.records import Reason
 from peer.health.status import restores
 from peer.health.status.capacity import database_disks
+from peer.health.status.faults import texts
 from peer.health.status.members import Snapshot
 from peer.health.status.reasons import reasons_of
 from peer.health.status.tolerance import links
@@ -210,7 +211,7 @@ def _damage(snapshot: Snapshot) -> Iterator[Reason]:
             # After a start with the wrong disk, the others may not have noticed yet that they lack these chunks, too.
             report = snapshot.info(member.id).get("losses", {})
             is_in_doubt = may_be_lost or (report.get("lacked_chunks") and report.get("is_search_due"))
-            yield reason | {"case": texts.MAY_BE_LOST} if is_in_doubt else reason
+            yield reason | {"case": MAY_BE_LOST} if is_in_doubt else reason
         if count := snapshot.healing(member.id).get("damaged_rows"):
             yield texts.rows_damaged(member.name, count, is_repairable=is_repairable)
 

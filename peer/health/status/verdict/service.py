@@ -12,9 +12,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal
 
 from peer.base.buffers import BufferStats
-from peer.base.reports import health_texts as texts
 from peer.base.reports.records import Reason
 from peer.base.reports.report import Fault, Report, ServiceReport
+from peer.health.status.faults import texts
 from peer.health.status.reasons import Reported
 
 REPEATS = 3

@@ -10,11 +10,12 @@ up.
 
 from __future__ import annotations
 
-from peer.base.reports import health_texts as texts
-from peer.base.reports.advice import Step, advice, step
 from peer.base.reports.records import Reason
 from peer.base.reports.report import Report
+from peer.base.reports.steps import Step
 from peer.health.status.disks import UNPLUG_REMARK
+from peer.health.status.faults import texts
+from peer.health.status.faults.advice import advice, step
 from peer.health.status.members import Snapshot
 from peer.health.status.reasons import read_only
 from ring.eviction import lost_majorities, waits_for

@@ -6,7 +6,7 @@ from typing import get_args
 
 import pytest
 
-from peer.base.reports.advice import Action
+from peer.base.reports.steps import Action
 from tests.support.drill.faults import FAULTS
 from tests.support.drill.operator import Operator
 from tests.support.drill.run import drawn, play

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from peer.base.reports.summary.facts import codes_of, is_only_moving
+from peer.base.reports.cluster_status import codes_of, is_only_moving
 from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import wait_until
 

@@ -14,12 +14,14 @@ from typing import Any
 
 import pytest
 
-from peer.base.reports import node_status, opinions
-from peer.base.reports.partitions import CLASSES, Ranking, class_of, counts_of
+from peer.base.reports import node_status
+from peer.health.status import opinions
+from peer.health.status.standing import standing_of, with_standing
 from tests import ROOT
 from tests.support.status.machines import Machines
 from tests.support.terminal.canned import cluster, node, ring
 from tui.model import cluster_of
+from tui.partitions.ranks import CLASSES, Ranking, class_of, counts_of
 from tui.widgets.newest import SEVERAL
 
 SCRIPT = """
@@ -66,7 +68,7 @@ def some_ring(seed: int) -> tuple[Any, Any]:
         told["pending"] = b64encode(draw.randbytes(2)).decode()
     if draw.random() < 0.4:
         told |= {"code": "2+2", "holders": [draw.sample([*range(7), None], 4) for _ in range(16)]}
-    return told, [node_status.with_standing(one) for one in nodes]  # type: ignore[arg-type]
+    return told, [with_standing(one) for one in nodes]  # type: ignore[arg-type]
 
 
 def classes(told: Any, nodes: Any) -> list[str]:
@@ -95,8 +97,7 @@ def test_the_page_judges_as_the_other_clients_do() -> None:
     assert page["rings"] == [classes(*one) for one in rings]
     assert set().union(*page["rings"]) == set(CLASSES) - {"unknown"}
     assert page["nodes"] == [
-        [node_status.standing_of(one)["down"], node_status.free_bytes(one), node_status.used_part(one)]
-        for one in nodes
+        [standing_of(one)["down"], node_status.free_bytes(one), node_status.used_part(one)] for one in nodes
     ]
     assert page["chunks"] == list(map(node_status.fragments_to_show, chunks))
     assert page["views"] == [[opinions.belief(one, member) for member in "abc"] for one in views]

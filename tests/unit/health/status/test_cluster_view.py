@@ -11,7 +11,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from atoll.errors import NotFound, Unavailable
-from peer.base.reports.summary.todo import PAUSED
+from peer.base.remedies import PAUSED
 from peer.gateway.api.operators.cluster import overview
 from peer.gateway.metrics.cluster import families
 from peer.health.status.cluster import ClusterView

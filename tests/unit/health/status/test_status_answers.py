@@ -7,11 +7,11 @@ from unittest.mock import patch
 
 import pytest
 
-from peer.base.reports.answers import as_drill, summarize, with_summary
-from peer.base.reports.health_texts import ADDRESS_PREFIX, REMEDIES, remedy
-from peer.base.reports.summary.todo import BY_ITSELF, PAUSED
+from peer.base.remedies import BY_ITSELF, PAUSED
 from peer.base.words import names
+from peer.health.status.faults.texts import ADDRESS_PREFIX, REMEDIES, remedy
 from peer.health.status.reasons import hanging, warnings_of
+from peer.health.status.summary.build import as_drill, summarize, with_summary
 from tools.cli.cluster import checkup
 
 WHOLE = "Every object has its 3 copies."

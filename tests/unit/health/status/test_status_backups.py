@@ -7,9 +7,9 @@ from typing import Any, get_args
 
 import pytest
 
-from peer.base.reports.health_texts import REMEDIES
 from peer.health.alerts.faults import current_faults
 from peer.health.status.backups import CAUSES, BackupHealth, evaluate_backups
+from peer.health.status.faults.texts import REMEDIES
 from peer.objects.encryption.masters import missing_master
 from peer.services.backup.instance import cause_of
 from peer.services.backup.target.store import Cause

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from peer.base.erasure import PLAIN
 from peer.base.jobs.workers import Worker
-from peer.base.reports import answers, records
+from peer.base.reports import records
 from peer.health.status.placement.lookup import with_fragments
 from peer.health.status.timeline.health_journal import HealthJournal
 from peer.replication.healing.coder.worker import Coder
@@ -287,7 +287,6 @@ def test_misplaced_fragments_leave_no_margin_and_raise_no_alarm(code: str) -> No
     )
     assert told["summary"]["title"] == "Working, while data is being moved or recoded"
     assert [one["answer"] for one in told["summary"]["answers"]] == ["Yes", "No", "Not known", "In 10 min"]
-    assert answers.with_summary(told) == told
     assert not world.view.safe_without("m2")
 
 

@@ -8,7 +8,8 @@ from typing import Any, get_args
 
 import pytest
 
-from peer.base.reports.advice import Action, advice, for_services, step
+from peer.base.reports.steps import Action
+from peer.health.status.faults.advice import advice, for_services, step
 from ring.changes import joined, joint_of
 from ring.levels import FLOOR, READS
 from tests.support.status.machines import TROUBLES, Machines

@@ -14,8 +14,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from atoll.errors import NotFound
-from peer.base.reports.advice import GO_ALONG
 from peer.base.reports.records import Cluster
+from peer.health.status.faults.advice import GO_ALONG
 from peer.health.status.members import TLS
 from peer.health.status.timeline.health_journal import HealthJournal
 from ring.changes import drained, joined, joint_of, removed

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from peer.base.reports.node_status import standing_of, with_standing
+from peer.health.status.standing import standing_of, with_standing
 
 WELL: Any = {
     "state": "alive", "ring": "active", "whole": True, "flags": [], "used_bytes": 0, "capacity_bytes": 100,
@@ -49,7 +49,5 @@ def test_a_clock_is_judged_in_both_directions(skew_s: float | None, look: str | 
     assert standing_of(WELL | {"clock_skew_s": skew_s})["clock"] == look
 
 
-def test_the_standing_that_a_peer_sent_is_kept() -> None:
-    sent = WELL | {"standing": {"word": "of a later version"}, "further": 1}
-    assert with_standing(sent) == sent
+def test_the_standing_is_added_to_a_copy() -> None:
     assert with_standing(WELL) == WELL | {"standing": standing_of(WELL)} and "standing" not in WELL

@@ -2,9 +2,9 @@
 
 from dataclasses import replace
 
-from peer.base.reports.advice import advice
-from peer.base.reports.answers import summarize
 from peer.health.alerts.message import compose_message
+from peer.health.status.faults.advice import advice
+from peer.health.status.summary.build import summarize
 from peer.health.status.verdict.peer_remedies import add_machine
 from tests.support.status.machines import Machines
 

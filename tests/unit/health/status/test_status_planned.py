@@ -12,9 +12,9 @@ from typing import Any
 
 import pytest
 
-from peer.base.reports.partitions import pending_in
-from peer.base.reports.summary.facts import is_only_moving, is_starting
-from peer.base.reports.summary.todo import STARTING
+from peer.base.reports.cluster_status import is_only_moving
+from peer.health.status.summary.facts import is_starting
+from peer.health.status.summary.todo import STARTING
 from peer.health.status.timeline.health_journal import HealthJournal
 from peer.health.status.timeline.journal import Journal
 from peer.replication.healing.witness import START_S, RingHistory
@@ -23,6 +23,7 @@ from ring.epoch import Epoch
 from ring.members import LEAVING
 from tests.support.status.machines import Machines
 from tools.cli.cluster import text
+from tui.partitions.ranks import pending_in
 
 NEW = "f" * 16
 STAGES = [("join", "unheard"), *product(("join", "leave"), ("begun", "merging", "fetching", "ending"))]

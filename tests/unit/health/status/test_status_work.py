@@ -6,7 +6,9 @@ from typing import Any
 
 import pytest
 
-from peer.base.reports import node_status, plans, work
+from peer.health.status.placement.outlook import with_outlook
+from peer.health.status.standing import with_standing
+from peer.health.status.workers import with_states
 
 
 def worker(peer: str, state: str = "idle", **figures: Any) -> Any:
@@ -15,7 +17,7 @@ def worker(peer: str, state: str = "idle", **figures: Any) -> Any:
 
 def kind(*workers: Any, silent: str = "") -> Any:
     failed: Any = [{"node": peer, "message": "it did not answer"} for peer in silent]
-    (found,) = work.with_states({"workers": list(workers), "failed": failed})["kinds"]
+    (found,) = with_states({"workers": list(workers), "failed": failed})["kinds"]
     return found
 
 
@@ -69,9 +71,7 @@ def test_a_plan_names_the_peer_that_it_would_overfill(gain: int, overfull: str) 
         for name, used in (("a", 10), ("b", 50), ("c", None), ("d", 99))
     ]
     change: Any = {"nodes": [{"id": name, "bytes": gain} for name in "abc"]}
-    assert plans.with_assessment(change, [node_status.with_standing(one) for one in facts], 3, leaving="d")[
-        "outlook"
-    ] == {
+    assert with_outlook(change, [with_standing(one) for one in facts], 3, leaving="d")["outlook"] == {
         "fills": {"a": (10 + gain) / 100, "b": (50 + gain) / 100},
         "overfull": overfull,
         "afterwards": "Afterwards 3 peers keep 3 copies of everything, of which 1 may fail.",

@@ -59,7 +59,7 @@ export function movesOf(ring) {
 /** @param {Told[]} reasons Those of the cluster's verdict. */
 export const hasDamage = (reasons) => reasons.some(({ code }) => DAMAGE.includes(code));
 
-/** As `is_only_moving` in `peer/base/reports/summary/facts.py`. @param {Told} cluster */
+/** As `is_only_moving` in `peer/base/reports/cluster_status.py`. @param {Told} cluster */
 export const isOnlyMoving = ({ redundancy, losses, reasons, nodes }) =>
   Boolean(redundancy?.moving) && !losses?.checking && reasons.every((/** @type {Told} */ { code }) => MOVE.has(code)) &&
   nodes.filter(isDown).every((/** @type {Told} */ { state }) => state === "unknown");

@@ -1,4 +1,4 @@
-/** Ranks the partitions of the ring by the state of their copies, as `peer/base/reports/partitions.py` does. Pure.
+/** Ranks the partitions of the ring by the state of their copies, as `tui/partitions/ranks.py` does. Pure.
  *
  * A partition is never shown better than it is: during a change of the ring the worse of its two sets of owners
  * counts, and a copy counts only if its peer is not down, and is not reported to lack anything. */

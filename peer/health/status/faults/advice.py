@@ -7,60 +7,11 @@ ADVICE-2  A step that can lose data is only the last alternative, and only where
 from collections import defaultdict
 from collections.abc import Collection, Iterable
 from shlex import quote
-from typing import Final, Literal, TypedDict, Unpack
+from typing import Final, TypedDict, Unpack
 
 from atoll.base.display import size_text
 from peer.base.remedies import PUBLIC_KEY, SERVICE_CONFIG
-from peer.base.shapes import Count
-
-Action = Literal[
-    "wait",
-    "run",
-    "start",
-    "start_empty",
-    "restart",
-    "connect",
-    "check_line",
-    "check_mtu",
-    "mount",
-    "remount",
-    "revive",
-    "clone",
-    "replace",
-    "drop",
-    "free",
-    "raise_capacity",
-    "delete",
-    "add_disks",
-    "add_machine",
-    "add_backup",
-    "give_key",
-    "renew",
-    "recover",
-    "restore",
-]
-
-
-class Details(TypedDict, total=False):
-    machine: str
-    path: str
-    """The path of a disk of `machine`."""
-    backup: str
-    """The backup whose disk is meant, in place of `path`."""
-    command: str
-    count: Count
-    bytes: Count
-    """The least size of each disk, or how much to free."""
-    purpose: str
-    """For `run`, what the command does; for `wait`, what to wait for; for the other steps, a remark."""
-    otherwise: str
-    """The case for which this step and the next ones replace all earlier ones, such as `the disk is broken`."""
-    service: bool
-    """Whether `machine` runs Atoll as the service that `atoll setup` makes."""
-
-
-class Step(Details):
-    do: Action
+from peer.base.reports.steps import Action, Details, Step
 
 
 class Advice(TypedDict, total=False):
@@ -114,12 +65,6 @@ _SENTENCES: Final[dict[Action, str]] = {
     " Keep the old disks as they are",
 }
 
-# A plain key that is written into a sealed DIR/cluster.key stays in the disk's free space.
-NEW_KEY_ADVICE: Final = (
-    "write the new key above the old one on every machine, in the file of --cluster-key-file. If Atoll runs without that"
-    " option, put a copy of a disk's cluster.key outside the data disks, and restart Atoll with it as that file. Without a"
-    " master key, you can edit cluster.key on every disk instead"
-)
 _STOP, _START, _RESTART = (f"`sudo systemctl {verb} atoll`" for verb in ("stop", "start", "restart"))
 _FOR_A_SERVICE: Final[dict[Action, str]] = {
     "restart": f"run {_RESTART} on {{machine}}",

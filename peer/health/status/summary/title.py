@@ -6,19 +6,21 @@ import re
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from peer.base.reports.node_status import CAUTION, FINE, URGENT
-from peer.base.reports.summary import facts
-from peer.base.reports.summary.causes import Cause, causes, disks
-from peer.base.reports.summary.facts import (
+from peer.base.reports.cluster_status import (
     MOVING_CODES,
-    TOO_FEW_CODES,
-    UNUSABLE_DISK_CODES,
-    Refused,
+    PLANNED_CODES,
     codes_of,
+    is_only_moving,
+    may_be_starting,
+    repeats_tolerance,
 )
-from peer.base.reports.summary.questions import pieces_text, repair_text, rounded_duration
-from peer.base.reports.summary.todo import can_wait
+from peer.base.reports.node_status import CAUTION, FINE, URGENT
 from peer.base.words import names, with_verb
+from peer.health.status.summary import facts
+from peer.health.status.summary.causes import Cause, causes, disks
+from peer.health.status.summary.facts import TOO_FEW_CODES, UNUSABLE_DISK_CODES, Refused
+from peer.health.status.summary.questions import pieces_text, repair_text, rounded_duration
+from peer.health.status.summary.todo import can_wait
 
 if TYPE_CHECKING:
     from peer.base.reports.records import ClusterFacts, Reason, Severity
@@ -88,7 +90,7 @@ def _for_faults(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Title | None:
             Title("Restoring from a backup", CAUTION) if is_running else Title("Not all is restored", URGENT)
         )
     # Single peers, and whatever may just be starting, are only counted. Otherwise the leading cause names what is down.
-    only_count = not facts.is_by_machine(cluster) or facts.may_be_starting(cluster)
+    only_count = not facts.is_by_machine(cluster) or may_be_starting(cluster)
     if "peer_down" in codes and facts.down_names(cluster) and only_count:
         return _working(f"with {_count_down(cluster)} {_down_text(cluster)}")
     if worst := leading_causes(cluster, hangs):
@@ -99,7 +101,7 @@ def _for_faults(cluster: ClusterFacts, hangs: Sequence[Reason]) -> Title | None:
 def _for_changes(cluster: ClusterFacts) -> Title | None:
     """The title while the cluster grows, shrinks or repairs itself."""
     codes = codes_of(cluster["reasons"])
-    if facts.is_only_moving(cluster) or codes <= {*MOVING_CODES, *TOO_FEW_CODES, "leaving"}:
+    if is_only_moving(cluster) or codes <= {*MOVING_CODES, *TOO_FEW_CODES, "leaving"}:
         if leaving := cluster.get("leaving"):
             return _working(f"while {with_verb(disks(cluster, leaving), 'leaves', 'leave')}")
         if joining := cluster.get("joining"):
@@ -139,7 +141,7 @@ def _for_warnings(cluster: ClusterFacts) -> Title | None:
 def leading_causes(cluster: ClusterFacts, hangs: Sequence[Reason] = ()) -> list[Cause]:
     """The causes worth naming, the worst first. Serious causes hide all minor ones. Minor causes come from the warnings
     only if the cluster has no reason at all."""
-    harmless = facts.PLANNED_CODES if facts.is_only_moving(cluster) else CODES_WITHOUT_CAUSE
+    harmless = PLANNED_CODES if is_only_moving(cluster) else CODES_WITHOUT_CAUSE
     reasons = [reason for reason in cluster["reasons"] if reason["code"] not in harmless]
     warnings = [
         warning
@@ -201,7 +203,7 @@ def _noun(cluster: ClusterFacts) -> str:
 
 
 def _down_text(cluster: ClusterFacts) -> str:
-    return "starting or down" if facts.may_be_starting(cluster) else "down"
+    return "starting or down" if may_be_starting(cluster) else "down"
 
 
 def _count_down(cluster: ClusterFacts) -> str:
@@ -223,7 +225,7 @@ def _the_others(cluster: ClusterFacts) -> str:
 
 def _redundancy_text(cluster: ClusterFacts) -> str:
     """How safe the data is in a cluster that has no fault."""
-    if warnings := [warning for warning in cluster["warnings"] if not facts.repeats_tolerance(warning)]:
+    if warnings := [warning for warning in cluster["warnings"] if not repeats_tolerance(warning)]:
         return warnings[0]["message"]
     is_one_machine = facts.is_by_machine(cluster) and len(cluster["machines"]["each"]) == 1
     return cluster["redundancy"]["message"].rstrip(".") + (", all on one machine" if is_one_machine else "")

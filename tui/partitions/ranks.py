@@ -1,6 +1,6 @@
 """Ranks each partition of the ring by the health of its copies, for the map of the ring in the terminal UI.
 
-It runs in the client, on the API's answers about the ring and the nodes, and does no I/O. Start at `Ranking`. The
+It works on the API's answers about the ring and the nodes, and does no I/O. Start at `Ranking`. The
 web UI has the same logic in `control/ring/partitions.js`, and a test compares the two.
 
 Each partition has a few *owners*, which keep its copies. A *live replica* is an owner that is up and has all its data.

@@ -11,23 +11,28 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Final, cast
 
-from peer.base.reports import health_texts, node_status
-from peer.base.reports.node_status import CAUTION, FINE, URGENT
-from peer.base.reports.summary import facts as queries
-from peer.base.reports.summary import todo
-from peer.base.reports.summary.causes import one_of
-from peer.base.reports.summary.facts import (
-    Refused,
+from peer.base.remedies import PAUSED
+from peer.base.reports.cluster_status import (
     codes_of,
+    may_be_starting,
+)
+from peer.base.reports.node_status import CAUTION, FINE, URGENT
+from peer.base.words import counted, names, with_verb
+from peer.health.status.faults import texts
+from peer.health.status.standing import with_standing
+from peer.health.status.summary import facts as queries
+from peer.health.status.summary import todo
+from peer.health.status.summary.causes import one_of
+from peer.health.status.summary.facts import (
+    Refused,
     down_names,
     is_by_machine,
     is_tolerance_unknown,
     spare_for_writes,
     unwritable_peers,
 )
-from peer.base.reports.summary.questions import answer_all
-from peer.base.reports.summary.title import as_sentence, subtitle_of, title_of
-from peer.base.words import counted, names, with_verb
+from peer.health.status.summary.questions import answer_all
+from peer.health.status.summary.title import as_sentence, subtitle_of, title_of
 
 if TYPE_CHECKING:
     from peer.base.reports.records import Answer, Cluster, ClusterFacts, Reason, Severity, Summary
@@ -55,7 +60,7 @@ def with_summary(
     cluster: ClusterFacts = {
         **facts,
         "warnings": warnings,
-        "nodes": list(map(node_status.with_standing, facts["nodes"])),
+        "nodes": list(map(with_standing, facts["nodes"])),
     }
     received = cast("Summary", facts.get("summary", {}))
     hangs = [
@@ -111,10 +116,8 @@ def as_drill(cluster: Cluster, paused_workers: Collection[str]) -> Cluster:
     """Say that the cluster is a drill, a test restore. Its advice names each paused worker, because resuming all of them
     would also send the real cluster's webhooks."""
     summary = cluster["summary"]
-    advice = [line for line in summary["advice"] if line != todo.PAUSED]
-    advice += [
-        f"{todo.PAUSED} {worker}" for worker in sorted(paused_workers)
-    ]  # "...: atoll repair resume NAME"
+    advice = [line for line in summary["advice"] if line != PAUSED]
+    advice += [f"{PAUSED} {worker}" for worker in sorted(paused_workers)]  # "...: atoll repair resume NAME"
     return {**cluster, "summary": {**summary, "told": f"{summary['told']} {DRILL}", "advice": advice}}
 
 
@@ -181,7 +184,7 @@ def tolerance(failures: int | None) -> str:
 
 
 def _tolerance_of(cluster: ClusterFacts) -> str:
-    is_any_absent = down_names(cluster) or queries.may_be_starting(cluster)
+    is_any_absent = down_names(cluster) or may_be_starting(cluster)
     peers = None if is_tolerance_unknown(cluster) and not is_any_absent else cluster.get("tolerates")
     if not is_by_machine(cluster) or not peers:
         return tolerance(peers)
@@ -198,4 +201,4 @@ def _tolerance_of(cluster: ClusterFacts) -> str:
 
 def no_tolerance_warning(verdict: str, tolerates: int | None) -> list[Reason]:
     """The warning that no further peer may fail, if it applies."""
-    return [health_texts.no_failures_tolerated()] if tolerates == 0 and verdict != "unavailable" else []
+    return [texts.no_failures_tolerated()] if tolerates == 0 and verdict != "unavailable" else []

@@ -6,17 +6,19 @@ from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from atoll.base.uncoded import DISK_ROWS_MISSING
-from peer.base.reports.health_texts import CODES, DATABASE_MISSING, DISK_HANGING, Headline
+from peer.base.reports.cluster_status import (
+    is_unheard_of,
+)
 from peer.base.reports.node_status import full_database_disk
-from peer.base.reports.summary.facts import (
+from peer.base.words import names
+from peer.health.status.faults.texts import CODES, DATABASE_MISSING, DISK_HANGING, Headline
+from peer.health.status.summary.facts import (
     UNUSABLE_DISK_CODES,
     disk_name,
     has_just_started,
     is_by_machine,
-    is_unheard_of,
     unwritable_peers,
 )
-from peer.base.words import names
 
 if TYPE_CHECKING:
     from peer.base.reports.records import ClusterFacts, Reason

@@ -6,18 +6,18 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final, Literal
 
 from peer.base.reports import node_status
-from peer.base.reports.health_texts import RECHECKING
+from peer.base.reports.cluster_status import (
+    PLANNED_CODES,
+    RECHECKING,
+    codes_of,
+    is_only_moving,
+    may_be_starting,
+)
 
 if TYPE_CHECKING:
     from peer.base.reports.records import ClusterFacts, Node, Reason
     from peer.base.reports.report import Report
 
-MOVING_CODES: Final = frozenset(
-    {"ring_changing", "chunks_moving", "catching_up", "changes_missed", "hints_dropped", "fragments_moving"}
-)
-"""The health codes of a cluster that is repairing or moving data by itself."""
-PLANNED_CODES: Final = MOVING_CODES | {"leaving", "peer_down"}
-"""The health codes that a planned change can cause. If a fault causes one of them, `redundancy` has no `moving`."""
 START_CODES: Final = PLANNED_CODES | {
     "silent",
     "no_quorum",
@@ -44,29 +44,6 @@ def is_by_machine(cluster: ClusterFacts) -> bool:
 
 def faults(cluster: ClusterFacts) -> list[Reason]:
     return [*cluster["reasons"], *cluster.get("warnings", [])]
-
-
-def codes_of(reasons: Iterable[Reason]) -> set[str]:
-    return {reason["code"] for reason in reasons}
-
-
-def is_only_moving(cluster: ClusterFacts) -> bool:
-    """Whether a planned move is all that makes the cluster degraded. People are then told "moving"; scripts are not."""
-    if (
-        cluster.get("verdict") != "degraded"
-        or "redundancy" not in cluster
-        or not cluster["redundancy"].get("moving")
-        or ("losses" in cluster and cluster["losses"]["checking"])  # its code is "catching_up", too
-    ):
-        return False
-    codes = codes_of(cluster["reasons"])
-    # Peers before 0.33 also report `moving` if a joining member has died.
-    return codes <= PLANNED_CODES and ("peer_down" not in codes or may_be_starting(cluster))
-
-
-def repeats_tolerance(warning: Reason) -> bool:
-    """Whether a warning says only that no peer may fail, as the answer to that question does."""
-    return warning["code"] == "no_failures_tolerated" and "remedy" not in warning
 
 
 def message_of(cluster: ClusterFacts, code: str) -> str:
@@ -107,7 +84,7 @@ def is_tolerance_unknown(cluster: ClusterFacts) -> bool:
 
 
 def is_down(node: Node) -> bool:
-    return node_status.with_standing(node)["standing"]["down"]
+    return node["standing"]["down"]
 
 
 def dead_machines(cluster: ClusterFacts) -> list[str]:
@@ -139,19 +116,6 @@ def disk_name(node: Node) -> str:
 
 def down_names(cluster: ClusterFacts) -> list[str]:
     return list(down_for_s(cluster))
-
-
-def may_be_starting(cluster: ClusterFacts) -> bool:
-    """Whether members are missing, but gossip has never heard of any of them, as just after this peer has joined."""
-    missing = [node for node in cluster["nodes"] if is_down(node)]
-    return bool(missing) and all(map(is_unheard_of, missing))
-
-
-def is_unheard_of(node: Node) -> bool:
-    """Whether nothing is known of a member, not even why it cannot run."""
-    word = node_status.with_standing(node)["standing"]["word"]
-    is_explained = word in (node_status.NO_DATABASE, node_status.ROLLED_BACK)
-    return node["state"] == "unknown" and not (is_explained or node_status.has_unusable_disk(node))
 
 
 def has_just_started(cluster: ClusterFacts) -> bool:

@@ -11,19 +11,24 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
 from peer.base.bandwidths import bandwidth_text
+from peer.base.reports.cluster_status import (
+    MAY_BE_LOST,
+    codes_of,
+    is_only_moving,
+)
 from peer.base.reports.disk_fault import DATABASE_IS_OLDER
-from peer.base.reports.health_texts import (
+from peer.base.reports.node_status import CAUTION, FINE, URGENT
+from peer.base.words import counted, names, with_verb
+from peer.health.status.faults.texts import (
     DIVERGED,
     KEY_LOST_FOR_ALL,
     KEY_LOST_FOR_ENCRYPTED,
-    MAY_BE_LOST,
     MIRROR_COMPARING,
     STARTING,
     share_text,
 )
-from peer.base.reports.node_status import CAUTION, FINE, URGENT
-from peer.base.reports.summary import facts
-from peer.base.reports.summary.causes import (
+from peer.health.status.summary import facts
+from peer.health.status.summary.causes import (
     disks,
     machine_names,
     one_of,
@@ -31,8 +36,7 @@ from peer.base.reports.summary.causes import (
     subject_of,
     unwritable_disks,
 )
-from peer.base.reports.summary.facts import Refused, codes_of
-from peer.base.words import counted, names, with_verb
+from peer.health.status.summary.facts import Refused
 
 if TYPE_CHECKING:
     from peer.base.reports.records import Answer, ClusterFacts, Machines, Reason, Severity
@@ -345,7 +349,7 @@ def pieces_text(cluster: ClusterFacts) -> str:
 
 
 def repair_text(cluster: ClusterFacts) -> str:
-    if facts.is_only_moving(cluster):
+    if is_only_moving(cluster):
         return "data is being moved"
     if {reason.get("case") for reason in cluster["reasons"]} == {STARTING}:
         return "copies are compared after a start"

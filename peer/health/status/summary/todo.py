@@ -10,17 +10,21 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
-from peer.base.reports.health_texts import ADDRESS_PREFIX, MAY_BE_LOST, REMEDIES, remedy
-from peer.base.reports.summary import facts
-from peer.base.reports.summary.causes import causes, disks, machine_names, one_of
-from peer.base.reports.summary.facts import LOW_TOLERANCE_CODES, UNUSABLE_DISK_CODES, codes_of
+from peer.base.remedies import BY_ITSELF, PAUSED
+from peer.base.reports.cluster_status import (
+    MAY_BE_LOST,
+    codes_of,
+    may_be_starting,
+)
 from peer.base.words import with_verb
+from peer.health.status.faults.texts import ADDRESS_PREFIX, REMEDIES, remedy
+from peer.health.status.summary import facts
+from peer.health.status.summary.causes import causes, disks, machine_names, one_of
+from peer.health.status.summary.facts import LOW_TOLERANCE_CODES, UNUSABLE_DISK_CODES
 
 if TYPE_CHECKING:
     from peer.base.reports.records import ClusterFacts, Reason, Remedy
 
-PAUSED: Final = "Repair is paused: atoll repair resume"
-BY_ITSELF: Final = "Wait. Atoll repairs this by itself."
 STARTING: Final = "Wait a minute for the other peers to start, and then ask again."
 NEED_A_MAJORITY: Final = LOW_TOLERANCE_CODES | {
     "objects_damaged",
@@ -140,7 +144,7 @@ def _must_wait_until_available(fault: Reason) -> bool:
 
 def _usual_remedy(cluster: ClusterFacts, code: str, peers: list[str]) -> str:
     """The remedy for a fault that brings none of its own. Two codes have variants that fit the situation better."""
-    if code == "peer_down" and facts.may_be_starting(cluster):
+    if code == "peer_down" and may_be_starting(cluster):
         return f"Wait if {with_verb(peers)} starting; otherwise start {'it' if len(peers) == 1 else 'them'}."
     if code == "no_failures_tolerated" and (caution := _stop_nothing(cluster)):
         return caution

@@ -5,8 +5,7 @@ code word its messages from what the rules (`verdict.rules`, `reasons`) have fou
 and a `_code` with its message function here.
 
 The codes are declared with the most urgent first, and their remedies are shown in that order. The headline has its own
-ranking, `Headline`. A message begins with its subject, and whatever follows its first colon is an explanation. Clients
-import this module, too, to summarise the answers of older peers.
+ranking, `Headline`. A message begins with its subject, and whatever follows its first colon is an explanation.
 """
 
 from __future__ import annotations
@@ -16,10 +15,12 @@ from shlex import quote
 from typing import TYPE_CHECKING, Final, NamedTuple, Unpack
 
 from peer.base.remedies import SERVICE_CONFIG
-from peer.base.reports.advice import Advice, Step, advice, step
+from peer.base.reports.cluster_status import RECHECKING
 from peer.base.reports.node_status import DOWN_WORDS
+from peer.base.reports.steps import Step
 from peer.base.times import iso_time
 from peer.base.words import counted, listed, names, with_hardware, with_verb
+from peer.health.status.faults.advice import Advice, advice, step
 
 if TYPE_CHECKING:
     from peer.base.reports.records import DatabaseDisk, Reason, SlowDisk, Standstill
@@ -120,17 +121,8 @@ OBJECTS_DAMAGED = _code(
 )
 
 
-ORIGINAL_DISKS: Final = (
-    "If the data disks are copies or were rolled back, stop Atoll, put the original disks back, and start it again."
-    " Keep the present disks: files stored meanwhile are only on them, so download those first."
-    " After the start, a file still counts as damaged until Atoll has checked it again."
-)
 STARTING: Final = "starting"
 """The `case` of the comparisons that every peer makes after its start."""
-MAY_BE_LOST: Final = "may_be_lost"
-"""The `case` of damage on so many peers that no good copy may be left, and of a database kept after an override."""
-RECHECKING: Final = "rechecking"
-"""The `case` of damaged objects that were last checked before a peer started."""
 
 
 def objects_damaged(count: int) -> Reason:

@@ -15,47 +15,26 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
+from peer.base.reports.beliefs import NO_OPINION, STATES, belief, sides
 from peer.base.reports.node_status import DOWN_WORDS, LIVING
 from peer.base.words import names
 
 if TYPE_CHECKING:
+    from peer.base.reports.beliefs import Sides
     from peer.base.reports.records import Member, Opinion, State, View, Views
 
-    Sides = list[tuple[State, list[View]]]
-    """Each belief about one member, with the peers that hold it; the rarest first."""
-
-STATES: Final[Sequence[State]] = ("alive", "suspect", "dead", "left", "unknown")
-"""The best first."""
 SENTENCES_MOST: Final = 4
 
 
 def with_opinion(views: Views) -> Views:
-    """Add the result of the comparison (`opinion`), unless the answer has it already."""
-    return views if "opinion" in views else {**views, "opinion": _compare(views["members"], views["views"])}
-
-
-def belief(view: View, member: str) -> State | None:
-    """The state in which a peer believes `member` to be; None for itself, or if its view is unknown."""
-    if view["believes"] is None or member == view["id"]:
-        return None
-    if (state := view["believes"].get(member)) is None:
-        return "alive"
-    return state if state in STATES else "unknown"
-
-
-def sides(views: Collection[View], member: str) -> Sides:
-    """Group the peers by what they believe about a member. Of two equally rare beliefs, the worse comes first."""
-    by_state: dict[State, list[View]] = {}
-    for view in views:
-        if state := belief(view, member):
-            by_state.setdefault(state, []).append(view)
-    return sorted(by_state.items(), key=lambda side: (len(side[1]), -STATES.index(side[0])))
+    """Add the result of the comparison (`opinion`)."""
+    return {**views, "opinion": _compare(views["members"], views["views"])}
 
 
 def _compare(members: Sequence[Member], views: Sequence[View]) -> Opinion:
     reporting = {view["id"]: view for view in views if view["believes"] is not None}
     if not members or not reporting:
-        return {"agree": None, "sentences": ["no peer has reported its view yet"], "usual": {}}
+        return NO_OPINION
     # This runs every second, so only the few members that some view lists are compared.
     doubted = {member for view in reporting.values() for member in view["believes"] or ()}
     prevailing: dict[str, State] = {}  # by member, what most peers believe

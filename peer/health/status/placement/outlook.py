@@ -1,7 +1,4 @@
-"""Adds an outlook to the plan of a ring change: how full the peers will be, and how many may then fail.
-
-Both the peer and the terminal UI call this, so it uses only the records of the API and does no I/O.
-"""
+"""Adds an outlook to the plan of a ring change: how full the peers will be, and how many may then fail. No I/O."""
 
 from __future__ import annotations
 
@@ -14,7 +11,7 @@ if TYPE_CHECKING:
     from peer.base.reports.records import Node, RingChange
 
 
-def with_assessment(
+def with_outlook(
     change: RingChange,
     nodes: Sequence[Node],
     replicas: int | None,
@@ -23,7 +20,7 @@ def with_assessment(
     afterwards: str = "",
     fills: dict[str, float] | None = None,
 ) -> RingChange:
-    """Return `change` with an `outlook`. A change that already has one is returned as it is.
+    """Return `change` with an `outlook`.
 
     - `leaving` is the id, or the ids, of the members that hand over their data.
     - `afterwards` is a sentence about what may fail after the change. If it is empty and members leave, a simple one
@@ -31,8 +28,6 @@ def with_assessment(
     - `fills` is the fraction of its space that each affected member will use, by id. By default, each member is
       assumed to keep its present data in addition to what it gains.
     """
-    if "outlook" in change:
-        return change
     gains = {gain["id"]: gain.get("bytes", 0) for gain in change["nodes"]}
     if fills is None:
         fills = {
