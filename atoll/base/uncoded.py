@@ -35,7 +35,9 @@ STORE_LOCKED: Final = re.compile("Object is WORM|ObjectLocked")
 MISSING_BUCKET: Final = re.compile(r"bucket '([^']+)' does not exist")
 """Which bucket an error NoSuchBucket is about. A copy names two."""
 POLICY_LINE: Final = re.compile(r"\bline (\d+)")
-DISK_ROWS_MISSING: Final = re.compile("its rows are missing at (.*)")
-"""The problem of a disk whose database is on another one, which is away."""
+DATABASE_FULL: Final = re.compile("(?:its disk|the disk of its database, .*,) is full (.*)")
+"""Finds `Report.database_refusal` in `Report.full`, for peers of 0.36."""
+NO_ROOM: Final = re.compile("No space left on device|[Qq]uota exceeded| is full")
+"""In the error of a peer that could not start for lack of space: the C library's words, or those about its database."""
 CODER_WAITS: Final = re.compile("waits ")
 """Begins the `last_error` of a coder that is held back, and does not fail."""

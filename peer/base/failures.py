@@ -28,7 +28,7 @@ PACKAGES = ("peer", "ring", "gossip")
 _OUTSIDE = (AtollError, OSError)
 
 if TYPE_CHECKING:
-    from peer.base.reports.report import Fault
+    from peer.base.reports.report import SoftwareFailure
 
 log = logging.getLogger("atoll.failures")
 
@@ -99,11 +99,11 @@ class Failures:
             place.logged_s = now
             return place.count
 
-    def latest(self) -> list[Fault]:
+    def latest(self) -> list[SoftwareFailure]:
         """At most REPORTED_MOST places with a fault within the last REPORTED_S, the newest first."""
         now = time.monotonic()
         with self._lock:
-            latest: list[Fault] = [
+            latest: list[SoftwareFailure] = [
                 {
                     "at": where,
                     "error": name,

@@ -19,7 +19,6 @@ BADGE = "async () => (await import('/control/control.js')).alarms()"
 
 def test_a_join_among_peers_that_catch_up_is_drawn_as_a_move_unless_data_is_damaged() -> None:
     cluster, ring = busy_join()
-    cluster["nodes"] = [with_standing(node) for node in cluster["nodes"]]
     with browsers() as browser:
         page = page_without_peer(browser)
         page.evaluate(SHOW, json.dumps({"cluster": cluster, "ring": ring}))
@@ -63,7 +62,6 @@ def test_epochs_tell_a_drain_a_removal_and_an_abort_apart() -> None:
     usual = {"generation": 0, "members": list("abcd"), "replicas": 3, "draining": [], "leaving": []}
     epochs = [usual | {"number": number, "kind": kind} | more for number, (kind, more) in enumerate(steps)]
     cluster, ring = busy_join()
-    cluster["nodes"] = [with_standing(node) for node in cluster["nodes"]]
     with browsers() as browser:
         page = page_without_peer(browser)
         page.evaluate("epochs => { window.fetch = async () => Response.json({ epochs }) }", epochs)

@@ -13,7 +13,7 @@ from pathlib import Path
 import click
 import pytest
 
-from peer.health.status.faults.texts import CODES, REMEDIES
+from peer.health.status.faults.codes import CODES, REMEDIES
 from peer.replication import messages
 from tests import ROOT
 from tests.support.documents import anchor, anchors, every_option, fences, health_codes, parse, prose
@@ -204,7 +204,7 @@ def test_messages_lead_to_sections_that_exist() -> None:
 
 
 def test_no_rule_words_its_own_reason() -> None:
-    """Goal: health codes come from `health_texts`, so the test above sees them all. The other literals are notes."""
+    """Goal: health codes come from `faults.codes`, so the test above sees them all. The other literals are notes."""
     literals = {
         code
         for file, text in sources().items()

@@ -137,7 +137,7 @@ ALLOWED: dict[str, tuple[str, ...]] = {
         (
             "peer.base.sigv4",
             *("tools", "tui", "atoll.client", "peer.runtime.settings"),
-            "peer.health.status.faults.texts",
+            "peer.health.status.faults.codes",
             "peer.runtime.examine",
             *FOR_CLIENTS,
         ),

@@ -23,6 +23,7 @@ def of_page(name: str) -> re.Pattern[str]:
         (uncoded.POLICY_LINE, "peer/identity/access/identity.py"),
         (of_page("POLICY_LINE"), "peer/identity/access/identity.py"),
         (re.compile(f"^{uncoded.CODER_WAITS.pattern}"), "peer/replication/healing/coder/turns.py"),
+        (uncoded.NO_ROOM, "peer/storage/sqlite_failures.py"),
         (of_page("NO_MAJORITY"), "peer/replication/registers/refusals.py"),
         (of_page("NO_MAJORITY"), "peer/replication/chunks/put.py"),
         (of_page("STORED_BEFORE"), "peer/gateway/api/data/forms.py"),

@@ -15,7 +15,7 @@ from textual.pilot import Pilot
 
 from atoll.client import Event
 from peer.base.remedies import BY_ITSELF, PAUSED
-from peer.health.status.faults.texts import REMEDIES
+from peer.health.status.faults.codes import REMEDIES
 from peer.health.status.workers import with_states
 from tests.support.documents import health_codes
 from tests.support.status.sent import as_sent

@@ -12,6 +12,7 @@ from textual.pilot import Pilot
 from atoll.client import Event
 from atoll.client.model import NodeInfo
 from atoll.errors import NotFound, Unavailable
+from peer.health.status.workers import with_states
 from tests.support.status.machines import Machines
 from tests.support.terminal.canned import (
     JSON,
@@ -77,19 +78,22 @@ def log_of(name: str, message: str) -> Event:
 
 REPAIR = Event(
     "repair",
-    {
-        "workers": [
-            {
-                "worker": "hints",
-                "node": {"id": f"{2:016x}"},
-                "state": "busy",
-                "queue": 7,
-                "rate": 3.5,
-                "left_s": 2.0,
-            },
-            {"worker": "scrub", "node": {"id": f"{1:016x}"}, "state": "idle", "queue": 99},
-        ]
-    },
+    with_states(
+        {
+            "failed": [],
+            "workers": [
+                {
+                    "worker": "hints",
+                    "node": {"id": f"{2:016x}"},
+                    "state": "busy",
+                    "queue": 7,
+                    "rate": 3.5,
+                    "left_s": 2.0,
+                },
+                {"worker": "scrub", "node": {"id": f"{1:016x}"}, "state": "idle", "queue": 99},
+            ],
+        }
+    ),
 )
 
 

@@ -154,7 +154,9 @@ def test_an_unfolded_worker_has_a_line_for_each_peer_and_a_filter_keeps_matches(
 def test_a_sum_is_unknown_if_the_value_of_one_peer_is() -> None:
     """Goal (VIEW-1): if one peer's value is not known the sum is not known either. If one worker makes no progress there is
     no time left."""
-    reports = sent(worker("hints", 1, **BUSY), worker("hints", 2, queue=None, rate=None))["workers"]
+    reports = repair_of({"workers": [worker("hints", 1, **BUSY), worker("hints", 2, queue=None, rate=None)]})[
+        "workers"
+    ]
     line = Line("hints", reports)
     assert (cells(line)["queue"], cells(line)["rate"]) == ("-", "-")
     assert total([]) is None

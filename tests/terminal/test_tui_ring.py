@@ -22,7 +22,9 @@ from textual.widgets import Static
 import tui
 from atoll.client import Event
 from atoll.errors import NotFound, Unavailable
+from peer.health.status.standing import with_standing
 from tests.support.status.busy_join import busy_join
+from tests.support.status.sent import as_sent
 from tests.support.terminal.canned import (
     JSON,
     PEERS,
@@ -193,7 +195,7 @@ def test_colours_agree_with_the_shares_and_a_death_changes_only_that_peers_copie
         assert painted(app) == pytest.approx(before, rel=0.04)
         back = nodes(members)
         back["nodes"][1]["whole"] = False
-        await tell(app, pilot, Event("cluster", back))
+        await tell(app, pilot, Event("cluster", as_sent(back)))
         assert "peer-2 catching up" in drawn(app)
 
     play(events(nodes(members), wide_ring(len(rows), members, **changes)), story)
@@ -243,7 +245,7 @@ def test_partitions_of_a_dead_or_incomplete_peer_are_shown_as_degraded_at_once()
         assert "2 of 3 replicas live: degraded" in text and "✗ peer-1 dead" in text and "healthy 0" in text
         part = nodes(5)
         part["nodes"][0]["whole"] = False
-        await tell(app, pilot, Event("cluster", part))
+        await tell(app, pilot, Event("cluster", as_sent(part)))
         text = screen(app)
         assert "3 of 3 owners up, 1 unconfirmed: degraded" in text and "◒ peer-1 catching up" in text
         assert "degraded 2,458" in text and "healthy 1,638" in text
@@ -404,7 +406,7 @@ def test_a_join_shows_who_gives_what_and_a_death_meanwhile_stands_out(field: str
     new = [[4, *row[1:]] if part % 4 < 2 else row for part, row in enumerate(old)]
     ring = wide_ring(owners=new, pending=draining(range(2048))["pending"], **{field: old})
     told, failed = nodes(), nodes(5, 1)
-    told["nodes"][4]["whole"] = failed["nodes"][4]["whole"] = False
+    told["nodes"][4] = failed["nodes"][4] = with_standing(node(5, whole=False))
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         text = await shown(app, pilot, "3")
@@ -424,7 +426,7 @@ def test_a_move_does_not_hide_that_an_earlier_owner_lacks_copies(code: str, flag
     old = wide_ring()["owners"]
     ring = wide_ring(owners=[[4, *old[0][1:]], *old[1:]], former=old, pending=draining(range(1))["pending"])
     told = nodes(reasons=[{"code": code, "message": ""}])
-    told["nodes"][4] |= {"whole": False, "flags": flags}
+    told["nodes"][4] = with_standing(node(5, whole=False, flags=flags))
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         assert "peer-1 gives 1 to peer-5" in await shown(app, pilot, "3")
@@ -684,7 +686,7 @@ def test_the_legend_is_never_healthier_than_a_recorded_cluster_reported(name: st
 @pytest.mark.parametrize("state", ["draining", "drained", "leaving"])
 def test_a_leaving_owner_is_shown_like_any_living_one(state: str) -> None:
     """Goal: as with any living owner, the copy of one that leaves is green, and it is said if it lacks data."""
-    peers = {"1": cluster_of({"nodes": [node(1, ring=state, whole=False)]}).peers[0]}
+    peers = {"1": cluster_of(cluster(nodes=[node(1, ring=state, whole=False)])).peers[0]}
     holder = {"id": "1", "name": "peer-1", "state": "alive", "holds": True}
     assert (
         LOOKUP_COLUMNS[-1].cell(LookupRow("owner 1", "owner 1", 0, None, [holder], peers, True, True))[1]
@@ -751,7 +753,7 @@ def test_a_joining_peer_that_was_not_heard_yet_is_not_drawn_as_a_failure() -> No
         members=4, before=wide_ring(members=3)["owners"], pending=draining(range(4096))["pending"]
     )
     told = nodes(4, verdict="degraded", redundancy={"moving": True})
-    told["nodes"][3] = node(4, "unknown", whole=False)
+    told["nodes"][3] = with_standing(node(4, "unknown", whole=False))
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         text = await shown(app, pilot, "3")

@@ -185,7 +185,7 @@ class AlertReport(StanceReport):
     """For reminders, and the faults that are not in `ORIGINAL_CODES` (ALERT-9)."""
 
 
-class Fault(TypedDict):
+class SoftwareFailure(TypedDict):
     """A place at which the software has failed lately."""
 
     at: str
@@ -400,7 +400,7 @@ class Report(TypedDict, total=False):
     """What is wrong with the structure of its database."""
     damage_found_s: list[int]
     """The last times at which it has found damage on its disk, in seconds since 1970."""
-    failing: list[Fault]
+    failing: list[SoftwareFailure]
     """The newest first."""
     growth: list[Sample]
     """One for each recent day with a change, oldest first."""
@@ -418,6 +418,8 @@ class Report(TypedDict, total=False):
     """None if its database is with its chunks."""
     full: str
     """What its full disk refuses."""
+    database_refusal: str
+    """If its database has no room either, the cause and the effect, worded to follow "is full"; otherwise ""."""
     out_of_inodes: bool
     """Whether the file system of its chunks has free bytes, but no free inodes."""
     takes_deletions: bool

@@ -13,8 +13,8 @@ from peer.base.reports.node_status import FILLING, NEARLY_FULL, used_part
 from peer.base.reports.records import Cluster
 from peer.health.alerts.early_warnings import SLACK, early_faults
 from peer.health.status.capacity.database_disks import database_disks
+from peer.health.status.faults.disks import UNUSABLE_DISKS
 from peer.health.status.members import Snapshot
-from peer.health.status.summary.facts import UNUSABLE_DISK_CODES
 
 ALERTING_REASONS: Final = frozenset(
     {
@@ -75,7 +75,7 @@ def _verdict_faults(cluster: Cluster, reported: Collection[str], advances: bool)
 def _disk_faults(cluster: Cluster, snapshot: Snapshot, reported: Collection[str]) -> set[str]:
     """Return "disk MACHINE" for each machine with a disk that has failed, is not mounted, or waits for a command."""
     conditions = (*cluster["reasons"], *cluster["warnings"])
-    faults = {f"disk {reason['machine']}" for reason in conditions if reason["code"] in UNUSABLE_DISK_CODES}
+    faults = {f"disk {reason['machine']}" for reason in conditions if reason["code"] in UNUSABLE_DISKS}
     silent_machines = snapshot.machines.keys() - {member.zone for member in snapshot.answering}
     return faults | {f"disk {machine}" for machine in silent_machines}.intersection(reported)
 
@@ -83,7 +83,7 @@ def _disk_faults(cluster: Cluster, snapshot: Snapshot, reported: Collection[str]
 def _backup_faults(snapshot: Snapshot, reported: Collection[str]) -> set[str]:
     faults = set()
     for backup in snapshot.backups:
-        faults |= {f"{warning['code']} {backup.name}" for warning in backup.alert_warnings()}
+        faults |= {f"{warning.code} {backup.name}" for warning in backup.alert_warnings()}
         # Status does not call a stopped or comparing backup late, but it has not caught up either.
         if backup.state in ("failing", "held", "copying") and f"backup_late {backup.name}" in reported:
             faults.add(f"backup_late {backup.name}")

@@ -14,10 +14,9 @@ from peer.base.words import counted, names, with_verb
 from peer.health.alerts.early_warnings import DISK_WARNINGS, SHORT_DAYS
 from peer.health.alerts.faults import used_fractions
 from peer.health.status.capacity.database_disks import advice_for, database_disks
-from peer.health.status.faults.texts import remedy
+from peer.health.status.faults.codes import CODES, usual_remedy
 from peer.health.status.members import Snapshot
-from peer.health.status.summary.causes import disks, places
-from peer.health.status.summary.title import leading_causes
+from peer.health.status.summary.naming import disks, places
 
 PHRASES: Final = {
     "objects_damaged": "at least {} of the objects cannot be read",
@@ -85,8 +84,8 @@ def compose_message(
 
 
 def _has_serious_cause(cluster: Cluster) -> bool:
-    """Whether the status's own title names a serious problem, which a shortage of space must not displace."""
-    return any(cause.is_serious for cause in leading_causes(cluster))
+    """Whether the title of a healthy cluster names a serious problem, which a shortage of space must not displace."""
+    return any(CODES[warning["code"]].headline.is_serious for warning in cluster["warnings"])
 
 
 def _change_lines(
@@ -124,13 +123,15 @@ def _describe_shortage(
     disk that is filling up. `reminds` is true in a reminder of the fault "room_short".
     """
     status_remedy = cluster["room"].get("remedy") if "room" in cluster else None
-    own_remedies = {disk.name: advice_for(snapshot, disk)["remedy"] for disk in database_disks(snapshot)}
+    own_remedies = {disk.name: advice_for(snapshot, disk).remedy for disk in database_disks(snapshot)}
     if filling:
         nearly_full = [name for name, used in filling.items() if used >= NEARLY_FULL]
         disks_are = with_verb(disks(cluster, nearly_full or filling))
         data_disks = disks(cluster, [name for name in filling if name not in own_remedies])
         advice = (
-            (status_remedy or remedy("disk_full", data_disks)) if data_disks else own_remedies[min(filling)]
+            (status_remedy or usual_remedy("disk_full", data_disks))
+            if data_disks
+            else own_remedies[min(filling)]
         )
         return f"{disks_are} {'nearly full' if nearly_full else 'filling up'}", advice
     days = cluster["room"].get("full_in_days") if "room" in cluster else None

@@ -1,15 +1,17 @@
 """What a peer knows about the cluster, and what it reports to other peers and to clients. Nothing here deals with HTTP.
 
 The types of these reports are in `peer.base.reports`. Start at `cluster`, then `members`.
+Status is made in three steps: `members` collects facts, `verdict` finds faults, and `faults` and `summary` word them.
 
 - A *member* is a peer with one disk, and its `zone` is the name of its machine. It is *served* if the supervisor,
   `atoll serve`, runs it. Status is *by machine* if it lists machines with their disks, rather than single peers.
 - Gossip says which members are *living*: alive or suspect. When a member is *polled*, it sends a *report* about itself;
   `infos` and `reports` hold these by member id. A living member that did not answer the last poll is *silent*.
 - The *verdict* is healthy, degraded or unavailable. A fault has a health `code`. It is a *reason* if it worsens the
-  verdict, because copies may be missing or requests fail, and otherwise a *warning*. Both have the type `Reason`.
-- A *remedy* is a fixed text, or *steps* that `advice` renders as sentences. A step's `purpose` is free text for its
-  sentence. A step with `otherwise=CASE` reads "If CASE, ...", and begins an alternative to the steps before it.
+  verdict, because copies may be missing or requests fail, and otherwise a *warning*. Both are a `Fault` here, and a `Reason`
+  in the API.
+- *Advice* is a fixed text, or *steps* that `faults.advice` words; the API calls it a `remedy`. A step's `purpose` is free
+  text for its sentence. A step with `otherwise=CASE` reads "If CASE, ...", and begins an alternative to those before it.
 - In the API, a `standing` is a state as text (`word`) with its severity (`look`).
 - After a ring change, a new owner first *merges* a partition's metadata, and then *fetches* its chunks, which can outlast
   the change. *Recoding* converts stored data to the code and the seats that the ring prescribes.
@@ -25,6 +27,8 @@ opinions         whether the peers agree on who is alive
 stopping         whether members can be stopped without harm
 poller           asks the members for their reports about themselves
 deltas           compresses a report against the previous one
+starts           recognises a cluster whose peers have just started
+estimates        words shares and durations that are only estimates
 disks            the disks of machines under `atoll serve`, and their faults
 backups          the state of each backup, with warnings and remedies
 precautions      notes that no backup or alert is set up, or that a former member's database is left

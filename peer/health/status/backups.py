@@ -16,14 +16,23 @@ from typing import Final, NamedTuple
 from peer.base.remedies import PUBLIC_KEY
 from peer.base.reports.backups import BEING_RESTORED, FILLING, BackupReport, SettingsReport, progress_text
 from peer.base.reports.node_status import CAUTION, FINE, URGENT
-from peer.base.reports.records import BackupState, BackupSummary, Reason, Severity
+from peer.base.reports.records import BackupState, BackupSummary, Severity
 from peer.base.reports.report import MachineReport, Report
 from peer.base.reports.steps import Step
 from peer.base.times import SECOND_US, iso_time
 from peer.base.words import counted
 from peer.health.status.faults.advice import Advice, advice, step
-from peer.health.status.faults.texts import remedy as standard_remedy
-from peer.health.status.summary.facts import have_just_started
+from peer.health.status.faults.codes import usual_remedy
+from peer.health.status.faults.fault import Fault
+from peer.health.status.faults.services import (
+    BACKUP_FAULTS,
+    BackupCertificateExpires,
+    BackupFilling,
+    BackupOnDataDisk,
+    BackupRepairing,
+    BackupRisk,
+)
+from peer.health.status.starts import have_just_started
 
 FAILURE_GRACE_S: Final = 60
 """A failing backup causes a warning only after this long, as its target may just be restarting; at once if it is late, too,
@@ -118,9 +127,9 @@ _NEWER_REMEDY: Final = (
 )
 
 
-class _Fault(NamedTuple):
+class _Trouble(NamedTuple):
     description: str
-    remedy: str
+    advice: Advice
 
 
 class MovedDisks(NamedTuple):
@@ -219,24 +228,28 @@ class BackupHealth:
         copies_as_much = mine["buckets"] == theirs["buckets"] and omits_no_more
         return is_away and is_recent and copies_as_much and other.state in ("complete", "partial")
 
-    def _find_faults(self) -> dict[BackupState, _Fault]:
+    def _find_faults(self) -> dict[BackupState, _Trouble]:
         """The faults, worst first, each under the state that it causes."""
         report = self.report
-        faults: dict[BackupState, _Fault] = {}
+        faults: dict[BackupState, _Trouble] = {}
         if self._cause == "newer":
-            faults["held"] = _Fault(_NEWER, _NEWER_REMEDY.format(name=self.name))
+            faults["held"] = _Trouble(_NEWER, Advice(text=_NEWER_REMEDY.format(name=self.name)))
         elif self.problem:
             faults["failing"] = self._failure()
         if self._holds_deletions:
-            faults["held"] = _Fault(_HELD, self._held_advice()["remedy"])
+            faults["held"] = _Trouble(_HELD, self._held_advice())
         if (check := report["checked"]) and check["found"]:
             damage = f"its last check found {counted(check['found'], 'key')} lost or damaged at the target"
             action = f"Check the target, then run `atoll backup check {self.name} --all`."
             if check["found"] > check["mended"]:
                 action += " Keep any former disk of the backup: it may have what could not be copied again."
-            faults["damaged"] = _Fault(f"{damage}; {check['mended']:,} of them copied again", action)
+            faults["damaged"] = _Trouble(
+                f"{damage}; {check['mended']:,} of them copied again", Advice(text=action)
+            )
         if self._is_late and not self.problem and not report["held"]:
-            faults["late"] = _Fault(self._describe_delay(), _LATE_REMEDY.format(name=self.name))
+            faults["late"] = _Trouble(
+                self._describe_delay(), Advice(text=_LATE_REMEDY.format(name=self.name))
+            )
         return faults
 
     def _describe_delay(self) -> str:
@@ -253,18 +266,21 @@ class BackupHealth:
         """Whether it is held after `atoll recover epoch`, rather than for being newer than the cluster."""
         return self.report["held"] and self.report["cause"] != "newer"
 
-    def _failure(self) -> _Fault:
-        steps_remedy = advice(*self._failure_steps())["remedy"]
+    def _failure(self) -> _Trouble:
+        steps = self._failure_steps()
         if self._waits_for:
-            return _Fault(self.problem, steps_remedy)
-        unknown_cause = "its target answers with an error", standard_remedy("backup_failing")
+            return _Trouble(self.problem, advice(*steps))
+        unknown_cause = "its target answers with an error", usual_remedy("backup_failing")
         description, action = CAUSES.get(self._cause, unknown_cause)
         if self.report["machine"]:
             description = _FOLDER_DESCRIPTIONS.get(self._cause, description)
         if self._moved and self._cause in _FOLDER_DESCRIPTIONS:
             description = "the data disks of {machine} are in {host}, and there " + description
         fields = {"name": self.name, "machine": self.report["machine"], "host": self._host}
-        return _Fault(description.format_map(fields), steps_remedy or action.format_map(fields))
+        return _Trouble(
+            description.format_map(fields),
+            advice(*steps) if steps else Advice(text=action.format_map(fields)),
+        )
 
     def _held_advice(self) -> Advice:
         """The remedy for a backup that is held after `atoll recover epoch`."""
@@ -359,50 +375,26 @@ class BackupHealth:
 
     @property
     def remedy(self) -> str:
-        remedies = [fault.remedy for fault in self._faults.values()]
-        if self.same_disk:
-            remedies.append(standard_remedy("backup_same_disk"))
-        remedies += [warning["remedy"] for warning in self._early_warnings()]
-        return " ".join(dict.fromkeys(remedies))
-
-    def warnings(self) -> list[Reason]:
-        warnings, code = self.alert_warnings(), "backup_same_disk"
-        if self.same_disk:
-            warnings.append(
-                {
-                    "code": code,
-                    "message": f"the backup {self.name} {_SAME_DISK}",
-                    "remedy": standard_remedy(code),
-                }
-            )
-        return warnings + self._early_warnings()
-
-    def _early_warnings(self) -> list[Reason]:
-        """Warnings about what will stop the backup unless someone acts, and about files that it may lack for a while."""
-        descriptions = {}
-        if self.state == "copying" and self.report.get("repairing"):
-            descriptions["backup_copying"] = (
-                "may lack files: it compares its target, and copies what is missing"
-            )
-        if self.used_part >= FILLING and self._cause != "full":
-            descriptions["backup_filling"] = (
-                f"is running out of room: its disk is {100 * self.used_part:.0f} % full"
-            )
-        if (expires_s := self.report.get("expires_s")) and self._cause != "tls":
-            day = iso_time(expires_s * SECOND_US)[:10]
-            descriptions["backup_certificate"] = (
-                f"will stop on {day}: its store's certificate or CA file expires"
-            )
-        return [
-            {
-                "code": code,
-                "message": f"the backup {self.name} {description}",
-                "remedy": standard_remedy(code).replace("NAME", self.name),
-            }
-            for code, description in descriptions.items()
+        advice = [trouble.advice for trouble in self._faults.values()] + [
+            risk.own_advice() for risk in self._risks()
         ]
+        return " ".join(dict.fromkeys(one.remedy for one in advice))
 
-    def alert_warnings(self) -> list[Reason]:
+    def warnings(self) -> list[Fault]:
+        return [*self.alert_warnings(), *self._risks()]
+
+    def _risks(self) -> Iterator[BackupRisk]:
+        """What will lose or stop the backup unless someone acts, and that it may lack files for a while."""
+        if self.same_disk:
+            yield BackupOnDataDisk(self.name)
+        if self.state == "copying" and self.report.get("repairing"):
+            yield BackupRepairing(self.name)
+        if self.used_part >= FILLING and self._cause != "full":
+            yield BackupFilling(self.name, self.used_part)
+        if (expires_s := self.report.get("expires_s")) and self._cause != "tls":
+            yield BackupCertificateExpires(self.name, expires_s)
+
+    def alert_warnings(self) -> list[Fault]:
         """The warnings to notify the operator of: one for each fault, except a recent failure or a rotation of disks."""
         report = self.report
         since_us = report["failing_since_us"] or report["complete_us"] or report["created_us"]
@@ -410,17 +402,11 @@ class BackupHealth:
         warns_of_failure = has_lasted and not self.covered_by
         return [self._warning(state) for state in self._faults if state != "failing" or warns_of_failure]
 
-    def _warning(self, state: BackupState) -> Reason:
-        fault = self._faults[state]
-        message = f"the backup {self.name} is {state}: {fault.description}"
+    def _warning(self, state: BackupState) -> Fault:
+        description, advice = self._faults[state]
         if state in ("failing", "late"):
-            message += f"; {self._describe_claim()}"
-        warning: Reason = {"code": f"backup_{state}", "message": message, "remedy": fault.remedy}
-        if state == "failing" and (steps := self._failure_steps()):
-            warning["steps"] = steps
-        elif state == "held" and self._holds_deletions:
-            warning["steps"] = self._held_advice()["steps"]
-        return warning
+            description += f"; {self._describe_claim()}"
+        return BACKUP_FAULTS[state](self.name, description, plan=advice)
 
     def summary(self) -> BackupSummary:
         """Return the backup's entry in the API.

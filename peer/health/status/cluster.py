@@ -26,7 +26,7 @@ from peer.health.status.tolerance.after_change import describe_tolerance
 from peer.health.status.tolerance.reach import cut_from
 from peer.health.status.tolerance.zones import RealZonesEpoch, find_strays
 from peer.health.status.verdict.assessment import Partitions
-from peer.health.status.verdict.health import verdict
+from peer.health.status.verdict.health import Diagnosis, diagnose
 from peer.health.status.verdict.losses import all_answer, losses
 from peer.health.status.verdict.redundancy import Redundancy
 from peer.network.membership.service import Membership
@@ -238,10 +238,13 @@ class ClusterView:
         return readiness.inactive_reasons(self._replica)
 
     def verdict(self, snapshot: Snapshot | None = None) -> records.Health:
+        return self._diagnose(snapshot or self.snapshot()).to_record()
+
+    def _diagnose(self, snapshot: Snapshot) -> Diagnosis:
         began_s = time.monotonic()
-        health = verdict(snapshot or self.snapshot(), self._partitions, self.inactive_reasons())
+        diagnosis = diagnose(snapshot, self._partitions, self.inactive_reasons())
         self._next_verdict_s = began_s + min(MAX_PAUSE_S, PAUSE_FACTOR * (time.monotonic() - began_s))
-        return health
+        return diagnosis
 
     def is_only_moving(self, snapshot: Snapshot, health: records.Health) -> bool:
         """Apply `cluster_status.is_only_moving` to just the facts that it reads, since the whole overview is costly."""
@@ -294,10 +297,10 @@ class ClusterView:
         # A change of the ring may be removing this peer, and then only `everybody` has it.
         me = next(member for member in self._replica.epoch.everybody if member.id == self._replica.me)
         overview = Overview(snapshot, self._partitions, self._replica, self._ring)
-        health = self.verdict(snapshot)
+        diagnosis = self._diagnose(snapshot)
         uptime_s = round(time.monotonic() - self._started_s, 3)
         return overview.build(
-            health, {**self.peer(me), "uptime_s": uptime_s}, self._nodes(snapshot), named=named
+            diagnosis, {**self.peer(me), "uptime_s": uptime_s}, self._nodes(snapshot), named=named
         )
 
     def notes(self) -> list[records.Reason]:

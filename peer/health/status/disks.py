@@ -14,12 +14,13 @@ import os
 from collections.abc import Collection, Iterable, Mapping
 from shlex import join
 
+from peer.base.reports.disk_fault import DiskFault
 from peer.base.reports.node_status import CAUTION, DISK_CODES, DISK_WORDS, FINE, NO_DATABASE, URGENT
-from peer.base.reports.records import Disk, Reason, Severity
+from peer.base.reports.records import Disk, Severity
 from peer.base.reports.report import DiskReport, Report
 from peer.base.reports.steps import Step
-from peer.health.status.faults import texts
-from peer.health.status.faults.advice import advice, step
+from peer.health.status.faults.advice import Advice, advice, step
+from peer.health.status.faults.disks import UNUSABLE_DISKS, ServedDisk, UnusableDisk
 from peer.storage.datadir import USE_FILE
 from ring.members import Member
 
@@ -52,6 +53,7 @@ class Disks:
         """The disks that hold no member of the ring, by machine and path."""
         self.steps: dict[str | tuple[str, str], list[Step]] = {}
         """How to get a disk back or replace it, by the keys of `of_member` and `others`."""
+        self._causes: dict[str | tuple[str, str], DiskFault] = {}  # by the same keys
         # The first report about a disk counts, so current reports come first.
         for reporter in sorted(self._members.values(), key=lambda member: member.id not in answering):
             for disk in reports.get(reporter.id, {}).get("disks", ()):
@@ -84,8 +86,9 @@ class Disks:
         # No member of the ring is at this path: it has none, or its member is now on another machine or path.
         if is_current:
             if steps:
-                disk = disk | {"remedy": advice(*steps)["remedy"]}
+                disk = disk | {"remedy": advice(*steps).remedy}
             self.steps.setdefault((machine, disk["path"]), steps)
+            self._causes.setdefault((machine, disk["path"]), disk["fault"])
             self.others.setdefault((machine, disk["path"]), _record(disk))
 
     def _steps_to_regain_rows(self, reporter: Member, disk: DiskReport) -> list[Step]:
@@ -117,7 +120,7 @@ class Disks:
             if disk["state"] == "member":
                 record["word"] = "in use"
             self.of_member[member] = record
-            self.steps[member] = steps
+            self.steps[member], self._causes[member] = steps, disk["fault"]
             if disk["fault"].get("readable"):
                 self.readable.add(member)
             if _missing_home(disk) or disk["fault"].get("older_database"):
@@ -132,11 +135,14 @@ class Disks:
         disk = self.of_member[member] if member in self.served else None
         return disk is not None and disk["state"] == "member" and not disk["problem"]
 
-    def member_faults(self) -> list[Reason]:
+    def member_faults(self) -> list[UnusableDisk]:
         members = (member for member in self._members.values() if self.is_unusable(member.id))
-        return [_reason(member.zone, self.of_member[member.id]) | {"node": member.name} for member in members]
+        return [
+            _fault(member.zone, self.of_member[member.id], self._causes[member.id], node=member.name)
+            for member in members
+        ]
 
-    def non_member_faults(self, *, needed: bool = False) -> list[Reason]:
+    def non_member_faults(self, *, needed: bool = False) -> list[UnusableDisk]:
         """The faults of unusable disks that hold no member.
 
         `needed` says that the ring is short of disks. If it is not, the advice also offers to drop the path from the
@@ -144,18 +150,16 @@ class Disks:
         """
         faults = []
         for (machine, path), disk in self.others.items():
+            cause = self._causes[machine, path]
             if steps := self.steps[machine, path]:
-                if not needed and steps[0]["do"] != "drop" and disk["word"] != NO_DATABASE:
+                if not needed and steps[0]["do"] != "drop" and "missing_rows" not in cause:
                     steps = [
                         *steps,
                         step("drop", machine=machine, path=path, otherwise="you have no other disk"),
                     ]
-                fault = _reason(machine, disk) | advice(*steps)
+                faults.append(_fault(machine, disk, cause, plan=advice(*steps)))
             elif disk["state"] in DISK_CODES:
-                fault = _reason(machine, disk if needed else _with_advice_to_drop(disk))
-            else:
-                continue
-            faults.append(fault | {"subject": f"{path} on {machine}"})
+                faults.append(_fault(machine, disk if needed else _with_advice_to_drop(disk), cause))
         return faults
 
 
@@ -255,6 +259,16 @@ def _with_advice_to_drop(disk: Disk) -> Disk:
     return disk | {"remedy": f"{disk['remedy'].rstrip('.')}. {drop}"}
 
 
-def _reason(machine: str, disk: Disk) -> Reason:
-    code, hardware = DISK_CODES[disk["state"]], disk.get("hardware", "")
-    return texts.unusable_disk(code, machine, disk["path"], problem_text(disk), hardware, disk["remedy"])
+def _fault(
+    machine: str, disk: Disk, cause: DiskFault, *, node: str = "", plan: Advice | None = None
+) -> UnusableDisk:
+    return UNUSABLE_DISKS[DISK_CODES[disk["state"]]](
+        ServedDisk(machine, disk["path"], disk.get("hardware", "")),
+        problem_text(disk),
+        disk["remedy"],
+        lacks_database="missing_rows" in cause,
+        has_older_database=cause.get("older_database", False),
+        machine=machine,
+        node=node,
+        plan=plan,
+    )

@@ -5,25 +5,29 @@ The answer has *facts*, such as health, nodes and free space, and a *summary* of
 
 from __future__ import annotations
 
+from typing import cast
+
 from peer.base.reports import node_status, records
+from peer.base.reports.cluster_status import RECHECKING
 from peer.base.times import iso_time
 from peer.health.status import distances, precautions
 from peer.health.status.capacity import database_disks, explain, memory, room, shortage
 from peer.health.status.faults.advice import advice, for_services
 from peer.health.status.members import Snapshot
 from peer.health.status.placement.ringview import RingView, epoch_of
-from peer.health.status.reasons import hanging
-from peer.health.status.summary import build
-from peer.health.status.summary.facts import Refused, is_rechecking, removable
+from peer.health.status.summary.build import summarize
+from peer.health.status.summary.facts import Doubts, Facts
 from peer.health.status.timeline import growth
 from peer.health.status.tolerance.links import doubted_link
-from peer.health.status.tolerance.refused_writes import refused_writes
+from peer.health.status.tolerance.refused_writes import Refused, refused_writes
 from peer.health.status.tolerance.shared_rows import shared_disk_notes
 from peer.health.status.tolerance.spread import permanent_loss_remark
 from peer.health.status.verdict import machines, peer_remedies
 from peer.health.status.verdict.assessment import Partitions
+from peer.health.status.verdict.health import Diagnosis
 from peer.health.status.verdict.keyless import Keyless
 from peer.health.status.verdict.losses import backup_may_be_newer, losses
+from peer.health.status.verdict.missing import are_all_removable
 from peer.health.status.verdict.redundancy import Redundancy
 from peer.replication.replica import Replica
 
@@ -41,11 +45,11 @@ class Overview:
         self._down = snapshot.non_voting
 
     def build(
-        self, health: records.Health, peer: records.AnsweringPeer, nodes: list[records.Node], *, named: bool
+        self, diagnosis: Diagnosis, peer: records.AnsweringPeer, nodes: list[records.Node], *, named: bool
     ) -> records.Cluster:
         """`peer` is the peer that answers. With `named`, the answer has the name of the first damaged object."""
         snapshot = self._snapshot
-        facts = self._basic_facts(health, peer, nodes, named=named)
+        facts = self._basic_facts(diagnosis, peer, nodes, named=named)
         if snapshot.by_machine:
             facts["machines"] = self._machine_facts(nodes)
         refused = refused_writes(snapshot, self._partitions, self._replica)
@@ -53,21 +57,22 @@ class Overview:
         if free and facts["verdict"] != "unavailable":
             facts["room"] = growth.with_forecast(free, snapshot, self._replica.env.wall_us() // 1_000_000)
         _add_details(facts, snapshot)
-        return self._with_summary(facts, refused)
+        summary = summarize(self._facts_for_summary(facts, diagnosis, refused))
+        return cast(records.Cluster, {**facts, "summary": summary})
 
     # --- the facts
 
     def _basic_facts(
-        self, health: records.Health, peer: records.AnsweringPeer, nodes: list[records.Node], *, named: bool
+        self, diagnosis: Diagnosis, peer: records.AnsweringPeer, nodes: list[records.Node], *, named: bool
     ) -> records.ClusterFacts:
         snapshot, epoch = self._snapshot, self._snapshot.epoch  # the present version of the ring
-        can_remove_dead_members = removable(health["reasons"])
+        can_remove_dead_members = are_all_removable(diagnosis.reasons)
         redundancy = Redundancy(snapshot, self._fragments, can_remove_dead_members, self._ring)
         facts: records.ClusterFacts = {
             "cluster_id": epoch.cluster_id,
             "time": iso_time(self._replica.env.wall_us()),
             "peer": peer,
-            **health,  # type: ignore[typeddict-item]
+            **diagnosis.to_record(),  # type: ignore[typeddict-item]
             "redundancy": redundancy.to_map(),
             "losses": losses(snapshot, named=named),
             "epoch": epoch_of(epoch),
@@ -77,7 +82,7 @@ class Overview:
             "format_level": epoch.format_level,
             "upgrade_to": snapshot.upgrade_to,  # a higher format level that is possible
             "nodes": nodes,
-            "add_machine": advice(peer_remedies.add_machine(snapshot))["remedy"],  # how to add one, in words
+            "add_machine": advice(peer_remedies.add_machine(snapshot)).remedy,  # how to add one, in words
         }
         if pending_level := snapshot.pending_level:
             facts["pending_level"] = pending_level
@@ -85,7 +90,7 @@ class Overview:
         if facts["losses"]["objects"] and not snapshot.dead:
             facts["redundancy"]["message"] = (
                 "Some objects were damaged, and are being checked again."
-                if is_rechecking(facts)
+                if any(reason.case == RECHECKING for reason in diagnosis.reasons)
                 else "Some objects are damaged, and no peer can repair them."
             )
         return facts
@@ -129,30 +134,29 @@ class Overview:
         )
         if is_filling and (steps := shortage.steps_for_room(snapshot)):
             # The commands differ on machines where `atoll setup` has installed Atoll as a system service.
-            free["remedy"] = advice(*for_services(steps, snapshot.setup_machines))["remedy"]
+            free["remedy"] = advice(*for_services(steps, snapshot.setup_machines)).remedy
         return free
 
     # --- the summary
 
-    def _with_summary(self, facts: records.ClusterFacts, refused: Refused) -> records.Cluster:
-        """Complete the facts with the summary: a title, answers to the usual questions, and advice."""
+    def _facts_for_summary(
+        self, cluster: records.ClusterFacts, diagnosis: Diagnosis, refused: Refused
+    ) -> Facts:
         snapshot = self._snapshot
-        cluster = build.with_summary(
-            facts,
-            limit=self._limit_on_permanent_losses(may_fail=facts["tolerates"]),
-            paused=bool(snapshot.paused_workers),
-            hanging=hanging(snapshot.reports),  # the peers whose disks do not respond
-            refused=refused,
+        return Facts(
+            cluster=cluster,
+            reasons=diagnosis.reasons,
+            warnings=diagnosis.warnings,
+            doubts=Doubts(
+                overdue=snapshot.display_names(self._overdue_and_needed()),
+                is_backup_unchecked=backup_may_be_newer(snapshot),
+                link=doubted_link(snapshot),
+            ),
+            refused_writes=refused,
+            paused_workers=snapshot.paused_workers,
+            is_drill=snapshot.is_drill,
+            loss_limit=self._limit_on_permanent_losses(may_fail=diagnosis.tolerates),
         )
-        if overdue := self._overdue_and_needed():  # the summary must then not promise that clients can work
-            cluster = build.with_doubt(cluster, snapshot.display_names(overdue))
-        if backup_may_be_newer(snapshot):
-            cluster = build.with_unseen_backup(cluster)
-        if ends := doubted_link(snapshot):
-            cluster = build.with_doubted_link(cluster, ends)
-        if snapshot.is_drill:  # the cluster only rehearses a restore from a backup, and the summary says so
-            return build.as_drill(cluster, snapshot.paused_workers)
-        return cluster
 
     def _limit_on_permanent_losses(self, may_fail: int) -> str:
         """A clause such as "only 1 disk may be lost for good"; "" unless that number is less than `may_fail`.

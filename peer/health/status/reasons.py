@@ -1,4 +1,4 @@
-"""The health rules that need only the peers' reports about themselves. `health_texts` has their wording.
+"""The health rules that need only the peers' reports about themselves. `faults` has their wording.
 
 `verdict.rules` calls this module, and turns a warning into a reason if clients suffer, as when they refuse all certificates.
 """
@@ -11,11 +11,30 @@ from ipaddress import ip_address, ip_network
 from typing import Final, NamedTuple
 
 from atoll.base.addresses import is_address, is_loopback
+from atoll.base.uncoded import DATABASE_FULL
 from peer.base.authorities import expires_soon
 from peer.base.reports.node_status import full_database_disk
-from peer.base.reports.records import Certificate, Reason
+from peer.base.reports.records import Certificate
 from peer.base.reports.report import Backlog, Report
-from peer.health.status.faults import texts
+from peer.health.status.faults.disks import DatabaseDamaged, DiskFull, DiskReadOnly, DiskSlow, DiskUnreliable
+from peer.health.status.faults.fault import Fault
+from peer.health.status.faults.peers import (
+    CannotRestart,
+    LoopBlocked,
+    NotApplied,
+    Recovering,
+    SoftwareFailing,
+)
+from peer.health.status.faults.security import (
+    CertificateExpired,
+    CertificateExpires,
+    CertificateLacksAddress,
+    CertificateUnusable,
+    ClusterKeyNotReplaced,
+    UnusableKey,
+    key_problem,
+)
+from peer.health.status.faults.services import EventsDropped, TargetRefusing
 from peer.health.status.local import damage_log
 
 Reported = tuple[str, Report, Collection[str]]
@@ -32,16 +51,16 @@ class _Peer(NamedTuple):
     """These can show a fault a second before the report does."""
 
 
-def reasons_of(reports: Iterable[Reported]) -> list[Reason]:
+def reasons_of(reports: Iterable[Reported]) -> list[Fault]:
     return _apply(PEER_REASONS, reports)
 
 
-def warnings_of(reports: Iterable[Reported]) -> list[Reason]:
+def warnings_of(reports: Iterable[Reported]) -> list[Fault]:
     reports = list(reports)
     warnings = _apply(PEER_WARNINGS, reports)
     old_cluster_key_opens_secrets = any(report.get("old_seals") for _, report, _ in reports)
     if old_cluster_key_opens_secrets:
-        warnings.append(texts.cluster_key_not_replaced())
+        warnings.append(ClusterKeyNotReplaced())
     return [
         *warnings,
         *_apply([_cannot_restart, _not_applied], reports),
@@ -50,91 +69,88 @@ def warnings_of(reports: Iterable[Reported]) -> list[Reason]:
     ]
 
 
-def _apply(rules: Sequence[Callable[[_Peer], Reason | None]], reports: Iterable[Reported]) -> list[Reason]:
+def _apply(rules: Sequence[Callable[[_Peer], Fault | None]], reports: Iterable[Reported]) -> list[Fault]:
     return [reason for reported in reports for rule in rules if (reason := rule(_Peer(*reported)))]
 
 
 # --- rules about one peer
 
 
-def _recovering(peer: _Peer) -> Reason | None:
-    return texts.recovering(peer.name) if peer.report.get("healing", {}).get("recovering") else None
+def _recovering(peer: _Peer) -> Fault | None:
+    return Recovering(peer.name) if peer.report.get("healing", {}).get("recovering") else None
 
 
-def _database_damaged(peer: _Peer) -> Reason | None:
+def _database_damaged(peer: _Peer) -> Fault | None:
     cause = peer.report.get("damage")
-    return texts.database_damaged(peer.name, cause) if cause else None
+    return DatabaseDamaged(peer.name, cause) if cause else None
 
 
-def _disk_full(peer: _Peer) -> Reason | None:
+def _disk_full(peer: _Peer) -> Fault | None:
     if full_database_disk(peer.report):  # `capacity.database_disks` reports that disk
         return None
-    cause = peer.report.get("full")
-    return texts.disk_full(peer.name, cause) if cause or "full" in peer.flags else None
+    cause = peer.report.get("full", "")
+    return DiskFull(peer.name, cause) if cause or "full" in peer.flags else None
 
 
-def _disk_read_only(peer: _Peer) -> Reason | None:
+def _disk_read_only(peer: _Peer) -> Fault | None:
     cause = read_only(peer.report)
-    return texts.disk_read_only(peer.name, cause) if cause or "read-only" in peer.flags else None
+    return DiskReadOnly(peer.name, cause) if cause or "read-only" in peer.flags else None
 
 
-def _disk_slow(peer: _Peer) -> Reason | None:
+def _disk_slow(peer: _Peer) -> Fault | None:
     slow = peer.report.get("condition", {}).get("slow")
-    return texts.disk_slow(peer.name, slow) if slow or "slow" in peer.flags else None
+    return DiskSlow(peer.name, slow) if slow or "slow" in peer.flags else None
 
 
-def _disk_unreliable(peer: _Peer) -> Reason | None:
+def _disk_unreliable(peer: _Peer) -> Fault | None:
     now_s = peer.report.get("wall_us", 0) // 1_000_000
     if damage_log.recurs(peer.report.get("damage_found_s", ()), now_s):
-        return texts.disk_unreliable(peer.name, damage_log.RECURRING_COUNT, damage_log.WINDOW_DAYS)
+        return DiskUnreliable(peer.name, damage_log.RECURRING_COUNT, damage_log.WINDOW_DAYS)
     return None
 
 
-def _loop_blocked(peer: _Peer) -> Reason | None:
+def _loop_blocked(peer: _Peer) -> Fault | None:
     pause = peer.report.get("condition", {}).get("blocked")
-    return texts.loop_blocked(peer.name, pause) if pause else None
+    return LoopBlocked(peer.name, pause) if pause else None
 
 
-def _software_failing(peer: _Peer) -> Reason | None:
+def _software_failing(peer: _Peer) -> Fault | None:
     faults = peer.report.get("failing")
-    return texts.software_failing(peer.name, faults[0], len(faults) - 1) if faults else None
+    return SoftwareFailing(peer.name, faults[0], len(faults) - 1) if faults else None
 
 
-def _certificate(peer: _Peer) -> Reason | None:
+def _certificate(peer: _Peer) -> Fault | None:
     if not (certificate := peer.report.get("tls")):
         return None
-    last_day, left_s = certificate["not_after"][:10], certificate["expires_in_s"]
+    name, last_day, left_s = peer.name, certificate["not_after"][:10], certificate["expires_in_s"]
+    refused = is_refused(certificate)
     if problem := certificate["problem"]:
-        warning = texts.certificate_unusable(peer.name, problem, last_day, has_expired=left_s <= 0)
-    elif left_s <= 0:
-        warning = texts.certificate_expired(peer.name, last_day)
-    elif address := certificate.get("lacks"):  # the machine has a new address, which it does not name
-        warning = texts.certificate_lacks_address(peer.name, address)
-    elif expires_soon(left_s, certificate["lifetime_s"]):
-        warning = texts.certificate_expires(peer.name, last_day, left_s)
-    else:
-        return None
-    return warning | {"refused": True} if is_refused(certificate) else warning
+        return CertificateUnusable(name, refused, problem, last_day, has_expired=left_s <= 0)
+    if left_s <= 0:
+        return CertificateExpired(name, refused, last_day)
+    if address := certificate.get("lacks"):  # the machine has a new address, which it does not name
+        return CertificateLacksAddress(name, refused, address)
+    if expires_soon(left_s, certificate["lifetime_s"]):
+        return CertificateExpires(name, refused, last_day, left_days=round(left_s / 86_400, 1))
+    return None
 
 
-def _master_key(peer: _Peer) -> Reason | None:
+def _master_key(peer: _Peer) -> Fault | None:
     problem = lacks_master(peer.report)
-    return texts.unusable_key(peer.name, problem) if problem else None
+    return UnusableKey(peer.name, problem) if problem else None
 
 
-def _cannot_restart(peer: _Peer) -> Reason | None:
+def _cannot_restart(peer: _Peer) -> Fault | None:
     if not (cause := peer.report.get("start_problem")):
         return None
     machine = peer.report.get("machine")
-    return texts.cannot_restart(
-        peer.name, cause, machine["name"] if machine and machine.get("service") else None
-    )
+    return CannotRestart(peer.name, cause, machine["name"] if machine and machine.get("service") else None)
 
 
-def _not_applied(peer: _Peer) -> Reason | None:
+def _not_applied(peer: _Peer) -> Fault | None:
     machine = peer.report.get("machine")
     problem = machine and machine.get("unapplied")
-    return texts.not_applied(peer.name, problem) if problem else None
+    return NotApplied(peer.name, problem) if problem else None
 
 
 PEER_REASONS: Final = (_recovering, _database_damaged, _disk_full, _disk_read_only)
@@ -156,7 +172,7 @@ def _backlogs(reports: Iterable[Reported]) -> Iterator[tuple[_Peer, str, Backlog
             yield peer, target, backlog
 
 
-def _refusing_targets(reports: Iterable[Reported]) -> Iterator[Reason]:
+def _refusing_targets(reports: Iterable[Reported]) -> Iterator[Fault]:
     refused: dict[str, list[tuple[str, Backlog]]] = {}
     for peer, target, backlog in _backlogs(reports):
         since_us = backlog["refuses_since_us"]
@@ -166,17 +182,16 @@ def _refusing_targets(reports: Iterable[Reported]) -> Iterator[Reason]:
         name, longest = min(backlogs, key=lambda pair: pair[1]["refuses_since_us"])
         waiting = sum(backlog["waiting"] for _, backlog in backlogs)
         oldest_us = min((backlog["oldest_us"] for _, backlog in backlogs if backlog["oldest_us"]), default=0)
-        warning = texts.target_refusing(
-            target, longest["refuses_since_us"], longest["problem"], waiting, oldest_us
+        yield TargetRefusing(
+            target, longest["refuses_since_us"], longest["problem"], waiting, oldest_us, node=name
         )
-        yield warning | {"node": name}
 
 
-def _dropped_events(reports: Iterable[Reported]) -> list[Reason]:
+def _dropped_events(reports: Iterable[Reported]) -> list[Fault]:
     dropped: Counter[str] = Counter()
     for _, target, backlog in _backlogs(reports):
         dropped[target] += backlog.get("dropped", 0)
-    return [texts.events_dropped(target, count) for target, count in sorted(dropped.items()) if count]
+    return [EventsDropped(target, count) for target, count in sorted(dropped.items()) if count]
 
 
 # --- facts from reports, which other modules need too
@@ -186,6 +201,14 @@ def hanging(reports: Iterable[Reported]) -> list[str]:
     """The names of the peers whose disk does not answer at all."""
     slow = {name: report.get("condition", {}).get("slow") for name, report, _ in reports}
     return [name for name, disk in slow.items() if disk and disk.get("silent_s")]
+
+
+def database_refusal(report: Report) -> str:
+    """`Report.database_refusal`, which peers of 0.36 send only as a part of `full`."""
+    if "database_refusal" in report:
+        return report["database_refusal"]
+    match = DATABASE_FULL.fullmatch(report.get("full", ""))
+    return match[1] if match else ""
 
 
 def read_only(report: Report) -> str:
@@ -198,7 +221,7 @@ def lacks_master(report: Report) -> str:
     if not (keys := report.get("encryption")):
         return ""
     unreadable = None if keys.get("masters") else keys.get("problem")
-    return texts.key_problem(unreadable, keys.get("lacking")) if unreadable or keys.get("lacking") else ""
+    return key_problem(unreadable, keys.get("lacking")) if unreadable or keys.get("lacking") else ""
 
 
 def is_refused(certificate: Certificate | None) -> bool:

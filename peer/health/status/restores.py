@@ -3,29 +3,28 @@
 from __future__ import annotations
 
 from peer.base.reports.backups import RestoreReport
-from peer.base.reports.records import Reason
-from peer.health.status.faults import texts
+from peer.health.status.faults.fault import Fault
+from peer.health.status.faults.services import RestoreStopped, Restoring
 from peer.health.status.members import Snapshot
 
 
-def running_restore(snapshot: Snapshot) -> list[Reason]:
+def running_restore(snapshot: Snapshot) -> list[Fault]:
     report = _report(snapshot)
     return _fault(snapshot, report) if report and report["runs"] else []
 
 
-def stopped_restore(snapshot: Snapshot) -> list[Reason]:
+def stopped_restore(snapshot: Snapshot) -> list[Fault]:
     report = _report(snapshot)
     return _fault(snapshot, report) if report and not report["runs"] else []
 
 
-def _fault(snapshot: Snapshot, report: RestoreReport) -> list[Reason]:
-    """The health fault for an unfinished restore. It names no bucket, because users with few rights see it too."""
+def _fault(snapshot: Snapshot, report: RestoreReport) -> list[Fault]:
     closed_count, is_running = report["closed"], report["runs"]
     if closed_count == 0 and snapshot.backups:
         # All buckets are open and a backup is configured: the operator has moved on. Without this way out, a restore
         # whose source is gone would be reported forever.
         return []
-    return [texts.unfinished_restore(report["percent"], closed_count, is_running=is_running)]
+    return [Restoring(closed_count, report["percent"]) if is_running else RestoreStopped(closed_count)]
 
 
 def closed_names(snapshot: Snapshot) -> str:

@@ -29,7 +29,7 @@ FLAG_WORDS: Final = {
 
 
 def with_standing(node: NodeFacts) -> Node:
-    return {"standing": standing_of(node), **node}
+    return {**node, "standing": standing_of(node)}
 
 
 def standing_of(node: NodeFacts) -> Standing:

@@ -17,7 +17,7 @@ ExcludedState = Literal["not_mounted", "failed", "waiting", "left"]
 
 _CHECK_DISK = "read the kernel's log (`dmesg`), then mount the disk again, or an empty one in its place"
 # The standard sentence on restoring from a backup. `otherwise` is the condition under which it applies.
-_RESTORE = advice(step("restore", otherwise="all disks of the cluster are lost for good"))["remedy"]
+_RESTORE = advice(step("restore", otherwise="all disks of the cluster are lost for good")).remedy
 
 
 class Exclusion(NamedTuple):

@@ -114,6 +114,10 @@ def test_the_whole_state_is_printed_first_and_then_only_differences() -> None:
     assert state.kind == "state" and state.data["cluster"]["verdict"] == "healthy"
     assert state.message.splitlines() == [
         "The cluster is healthy: tolerates 1 failure now.",
+        "Can people work? Yes: files can be read and written.",
+        "Is anything lost? No: all files can be read.",
+        "May another peer fail? Yes, one: reads and writes would continue; but all peers are on one machine.",
+        "When is repair done? Not needed: nothing waits for repair.",
         "Every object has its 3 copies.",
         "Warning: peer-2: disk slow (disk_slow)",
         "To do: Check the disk of that peer, and what else uses it.",
@@ -335,7 +339,7 @@ def test_plain_output_has_only_printable_ascii(monkeypatch: pytest.MonkeyPatch) 
     first, second, *state, last = text.splitlines()
     assert re.fullmatch(f"{STAMP} following http://h1:7401", first)
     assert re.fullmatch(f"{STAMP} the state of the cluster:", second)
-    assert len(state) == 8 and not any(re.match(STAMP, line) for line in state)
+    assert len(state) == 12 and not any(re.match(STAMP, line) for line in state)
     assert re.fullmatch(STAMP + r" peer\\x1b\[31m-2\\r is dead \(before: alive\)", last)
 
 

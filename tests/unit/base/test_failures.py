@@ -126,8 +126,5 @@ def test_the_verdict_says_where_software_fails(caplog: pytest.LogCaptureFixture)
     for _ in range(3):
         here.caught("it", fault())
     (found,) = reasons.warnings_of([("peer-1", {"failing": here.latest()}, ()), ("peer-2", {}, ())])
-    assert (found["code"], found["node"]) == ("software_failing", "peer-1")
-    assert (
-        "TypeError at peer/replication/value.py:" in found["message"]
-        and "3 times since 20" in found["message"]
-    )
+    assert (found.code, found.node) == ("software_failing", "peer-1")
+    assert "TypeError at peer/replication/value.py:" in found.message and "3 times since 20" in found.message

@@ -113,13 +113,10 @@ def test_arbitrary_json_raises_no_error(document: dict[str, Any]) -> None:
         (2, "healthy", "tolerates 2 failures now"),
         (0, "degraded", "tolerates no further failure now"),
         (0, "unavailable", "tolerates no further failure now"),
-        (None, "healthy", "how many failures it tolerates is not known"),
     ],
 )
-def test_the_text_gives_the_tolerated_failures_or_says_that_they_are_unknown(
-    failures: int | None, verdict: str, words: str
-) -> None:
-    """Goal: the text says how many failures are tolerated, or that this is not known."""
+def test_the_text_gives_the_tolerated_failures(failures: int, verdict: str, words: str) -> None:
+    """Goal: the text says how many failures are tolerated."""
     assert headline(cluster_of(cluster(tolerates=failures, verdict=verdict))) == f"{verdict.upper()}  {words}"
 
 

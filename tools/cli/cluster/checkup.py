@@ -17,7 +17,7 @@ from peer.base.remedies import BY_ITSELF, PAUSED
 from peer.base.reports.cluster_status import MAY_BE_LOST
 from peer.base.reports.node_status import FINE, MAX_SKEW_S, URGENT, free_bytes, used_part
 from peer.base.words import names
-from peer.health.status.faults.texts import remedy as remedy_of
+from peer.health.status.faults.codes import usual_remedy
 from peer.runtime.examine import OK, PROBLEM, WARNING, Finding, certificate_names
 from tools.cli.cluster import text
 from tools.clikit.exits import remedy, sentence
@@ -98,7 +98,7 @@ def health(cluster: Cluster) -> Iterator[Finding]:
     otherwise = PAUSED + "; atoll repair resume".join(workers) if workers else BY_ITSELF
     for fault in (*cluster["reasons"], *cluster["warnings"]):
         code = fault["code"]
-        todo = fault.get("remedy") or remedies.get(code) or remedy_of(code)
+        todo = fault.get("remedy") or remedies.get(code) or usual_remedy(code)
         todo = todo or (MAY_HAVE_NO_COPY if fault.get("case") == MAY_BE_LOST else otherwise)
         yield Finding(CHECKS.get(code, "health"), state if state != OK else WARNING, text.coded(fault), todo)
     yield from (Finding("note", OK, note["message"]) for note in cluster.get("notes", ()))

@@ -176,7 +176,8 @@ def _repair_advice(client: Client) -> Iterator[str]:
     reasons = client.cluster().raw["reasons"]
     if any(reason.get("case") == RECHECKING for reason in reasons):
         yield "this list was last checked before a peer restarted; delete none of these until Atoll has checked it again"
-    if any(ORIGINAL_DISKS in reason.get("remedy", "") for reason in reasons):
+    # Status leaves out the steps to restore files if the original disks may still have them.
+    if any(reason["code"] == "objects_damaged" and "steps" not in reason for reason in reasons):
         yield ORIGINAL_DISKS
     backups = client.backups()
     if backups:

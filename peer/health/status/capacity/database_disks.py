@@ -5,10 +5,11 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from peer.base.reports.node_status import FILLING
-from peer.base.reports.records import DatabaseDisk, Reason, Room
+from peer.base.reports.records import DatabaseDisk, Room
 from peer.health.status.capacity import forecast, room
-from peer.health.status.faults import texts
 from peer.health.status.faults.advice import Advice, advice, step
+from peer.health.status.faults.disks import DatabaseDiskFilling, DatabaseDiskFull, move_databases
+from peer.health.status.faults.fault import Fault
 from peer.health.status.members import Snapshot
 
 MAX_GROWTH_FACTOR = 10
@@ -41,14 +42,15 @@ def advice_for(snapshot: Snapshot, disk: SharedDisk) -> Advice:
     how = "enlarge it, or delete snapshots and other programs' files, but none of Atoll's"
     steps = [step("free", machine=disk.machine, path=disk.report["path"], purpose=how)]
     if disk.report["movable"]:
-        steps.append(texts.move_databases(disk.machine, is_service=disk.machine in snapshot.setup_machines))
+        steps.append(move_databases(disk.machine, is_service=disk.machine in snapshot.setup_machines))
     return advice(*steps)
 
 
-def faults(snapshot: Snapshot, *, full: bool) -> list[Reason]:
+def faults(snapshot: Snapshot, *, full: bool) -> list[Fault]:
     """The faults of the disks that are full if `full` is true, and otherwise of those that are filling up."""
+    kind = DatabaseDiskFull if full else DatabaseDiskFilling
     return [
-        texts.database_disk_short(disk.name, disk.report) | advice_for(snapshot, disk)
+        kind(disk.name, disk.report, plan=advice_for(snapshot, disk))
         for disk in database_disks(snapshot)
         if disk.report["used_part"] >= FILLING and disk.report["full"] == full
     ]

@@ -12,14 +12,14 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import lru_cache
 
-from peer.base.reports.records import Reason
 from peer.base.reports.steps import Step
 from peer.health.status.capacity import forecast
 from peer.health.status.capacity.room import capacity_of, free_bytes, rounded_coarsely
 from peer.health.status.capacity.space import held_by_old_segments
-from peer.health.status.faults import texts
 from peer.health.status.faults.advice import advice, step, with_alternative
+from peer.health.status.faults.disks import FREE_INODES, NO_DELETIONS, DiskFull, ServedDisk
 from peer.health.status.members import Snapshot, in_order
+from peer.health.status.reasons import database_refusal
 from peer.storage.datadir import floor_bytes
 from ring.expansion import TARGET_FILL, Load, disks_needed
 from ring.members import ACTIVE, Member
@@ -90,17 +90,16 @@ def free_after_moves(snapshot: Snapshot) -> dict[str, int]:
     return free
 
 
-def with_disk_advice(snapshot: Snapshot, reason: Reason) -> Reason:
-    """Make a health reason `disk_full` name the disk instead of the peer, and add advice. Return others unchanged."""
-    if reason["code"] != "disk_full" or "node" not in reason:  # that of a database disk is complete already
-        return reason
-    member = next(member for member in snapshot.epoch.members if member.name == reason["node"])
+def advise_full_disk(snapshot: Snapshot, fault: DiskFull) -> None:
+    """If a supervisor lists the peer's disk, make the fault name that disk, and add the steps for room."""
+    member = next(member for member in snapshot.epoch.members if member.name == fault.node)
     if not (disk := snapshot.disks.of_member.get(member.id)):
-        return reason
-    reason = reason | texts.served_disk_full(member.zone, disk["path"], snapshot.info(member.id).get("full"))
+        return
+    report = snapshot.info(member.id)
+    fault.disk = ServedDisk(member.zone, disk["path"])
+    fault.cause, fault.database_refusal = report.get("full", ""), database_refusal(report)
     if steps := steps_for_room(snapshot):
-        return reason | advice(*steps)
-    return reason
+        fault.plan = advice(*steps)
 
 
 @lru_cache(maxsize=1)
@@ -146,7 +145,7 @@ def _offer_deleting(snapshot: Snapshot, tight: list[Member], add_disks: list[Ste
     if any(_may_have_snapshots(snapshot, member) for member in tight):
         delete["purpose"] = "unless a snapshot keeps it"
     unblock = [
-        step("free", machine=member.zone, path=disk["path"], purpose=texts.NO_DELETIONS)
+        step("free", machine=member.zone, path=disk["path"], purpose=NO_DELETIONS)
         for member in in_order(tight)
         if not snapshot.info(member.id).get("takes_deletions", True)
         and (disk := snapshot.disks.of_member.get(member.id))
@@ -252,7 +251,7 @@ def _step_to_reclaim(snapshot: Snapshot, member: Member, present_room: int) -> t
     )
     possible_room = _room_on_disk(int(MIN_USABLE_FRACTION * info["disk_bytes"])) // sharers
     if info.get("out_of_inodes"):
-        return step("free", machine=member.zone, path=disk["path"], purpose=texts.FREE_INODES), possible_room
+        return step("free", machine=member.zone, path=disk["path"], purpose=FREE_INODES), possible_room
     how = DELETE_SNAPSHOTS if _may_have_snapshots(snapshot, member) else MOVE_OTHER_FILES
     if present_room >= TARGET_FILL * possible_room:
         return None

@@ -1,5 +1,20 @@
-"""The faults that status reports, and their wording.
+"""The faults that status reports, as typed records, and their wording. Start at `fault`.
 
-texts   the wording of every health code
-advice  what an operator should do, and its sentences
+The rules in `verdict` find the faults. Each kind is a class whose fields are the figures that its message needs. Decisions
+read these fields, and never the message, so a message can be reworded without changing a verdict, a title or an advice.
+
+fault   the base class: what every fault has, and how it becomes a `Reason` of the API
+codes   the health codes by urgency, each with its usual remedy and its phrase in the title
+advice  what an operator should do, as steps, and their sentences
+
+The kinds of faults, by subject:
+data       data that cannot be reached, or is lost
+peers      peers that are down, or do not work as they should
+disks      disks that are unusable, full, read-only, slow or damaged
+network    links that are cut or lose packets
+security   master keys, the cluster key and TLS certificates
+clocks     wrong clocks
+services   backups, restores and webhooks
+tolerance  too few peers, copies or machines to survive a failure
+repair     data that Atoll moves or repairs by itself
 """

@@ -7,26 +7,25 @@ ADVICE-2  A step that can lose data is only the last alternative, and only where
 from collections import defaultdict
 from collections.abc import Collection, Iterable
 from shlex import quote
-from typing import Final, TypedDict, Unpack
+from typing import Final, NamedTuple, Unpack
 
 from atoll.base.display import size_text
 from peer.base.remedies import PUBLIC_KEY, SERVICE_CONFIG
 from peer.base.reports.steps import Action, Details, Step
 
 
-class Advice(TypedDict, total=False):
-    """A part of a `Reason`. It has only the first two fields, but could not be merged into one without declaring all."""
+class Advice(NamedTuple):
+    """Steps, which programs can follow, too; or else a fixed `text`."""
 
-    remedy: str
-    steps: list[Step]
-    code: str
-    message: str
-    node: str
-    machine: str
-    removable: bool
-    refused: bool
-    subject: str
-    case: str
+    steps: tuple[Step, ...] = ()
+    text: str = ""
+    program: str = "atoll serve"
+    """What the step `give_key` says to restart."""
+
+    @property
+    def remedy(self) -> str:
+        """The advice in words."""
+        return self.text or " ".join(_sentence(one, self.program) for one in self.steps)
 
 
 _SENTENCES: Final[dict[Action, str]] = {
@@ -58,7 +57,7 @@ _SENTENCES: Final[dict[Action, str]] = {
     f" `atoll backup add NEW --to FOLDER --encrypt-to PUBLIC-KEY`. {PUBLIC_KEY}"
     " When `atoll backup status NEW --wait` has succeeded, run `atoll backup remove {backup}`, and keep the old files",
     "give_key": "put your existing master key back on {machine} (--encryption-key-file), not a new one."
-    " Then restart `atoll serve` there",
+    " Then restart `{program}` there",
     "renew": "renew the TLS certificate of {machine}",
     "recover": "stop `atoll serve` on {machine}, run `{command}`, and start it again; the latest changes may be lost",
     "restore": "start a new cluster on new disks, and restore your backup into it: `atoll backup restore`."
@@ -99,7 +98,7 @@ def step(do: Action, **details: Unpack[Details]) -> Step:
 
 
 def advice(*steps: Step) -> Advice:
-    return {"remedy": " ".join(map(_sentence, steps)), "steps": list(steps)}
+    return Advice(steps)
 
 
 def for_services(steps: Iterable[Step], machines: Collection[str]) -> list[Step]:
@@ -115,8 +114,8 @@ def with_alternative(first: list[Step], case: str, second: list[Step]) -> list[S
     return [*first, second[0] | {"otherwise": case}, *second[1:]] if first and second else first or second
 
 
-def _sentence(step: Step) -> str:
-    words = defaultdict[str, object](str, step)
+def _sentence(step: Step, program: str) -> str:
+    words = defaultdict[str, object](str, step, program=program)
     disk = f"the disk of the backup {step['backup']}" if "backup" in step else step.get("path")
     words["disk"] = " on ".join(filter(None, (disk, step.get("machine"))))
     words["disks"] = "a disk" if step.get("count", 1) == 1 else f"{step['count']} disks"

@@ -20,7 +20,7 @@ from peer.base.machine import is_service
 from peer.base.reports.records import Certificate, DatabaseDisk, Doubt, Pool, Process
 from peer.base.reports.report import DiskReport, MachineReport, Report
 from peer.health.status import distances
-from peer.health.status.faults.texts import NO_DELETIONS
+from peer.health.status.faults.disks import NO_DELETIONS, ONLY_DELETIONS
 from peer.health.status.local.arrivals import ARRIVALS
 from peer.health.status.local.installation import start_problem
 from peer.health.status.local.interface import interface_of
@@ -125,7 +125,7 @@ def about(sources: Sources) -> Report:
         if database_path is None
         else (pool_id(sources, database_path), str(database_path)),
         "database_disk": separate_disk,
-        "full": full_disk(why_full, rows, separate_disk),
+        **full_disk(why_full, rows, separate_disk),
         "out_of_inodes": used_inodes(sources.directory.segments_path) == 1,
         "takes_deletions": not rows.exhausted,
         "takes_rows": rows.roomy and not rows.read_only,
@@ -194,22 +194,18 @@ def _certificate(sources: Sources) -> Certificate | None:
     return certificate
 
 
-def full_disk(why: str | None, rows: SqliteRows, separate: DatabaseDisk | None) -> str:
-    """Describe what this peer's full disk refuses; "" if it is not full.
+def full_disk(why: str | None, rows: SqliteRows, separate: DatabaseDisk | None) -> Report:
+    """The fields of the report that describe what this peer's full disk refuses. They are empty if it is not full.
 
     `why` is the reason why chunks are refused, if they are. `separate` is the database's disk, if it has its own.
     """
     if why and (stranded_mib := rows.stranded_bytes >> 20):
         why += f"; {stranded_mib} MiB in its database are free only for small objects"
+    if rows.roomy:
+        return {"full": f"it takes no new chunks ({why})" if why else "", "database_refusal": ""}
     disk = f"the disk of its database, {separate['path']}," if separate and separate["full"] else "its disk"
-    if not rows.roomy and rows.exhausted:
-        return f"{disk} is full ({why or 'no room for metadata'}), {NO_DELETIONS}"
-    if not rows.roomy:
-        return (
-            f"{disk} is full ({why or 'no room for metadata'}), it takes deletions only, while their reserve lasts;"
-            " in a bucket with versions, remove versions, as a delete marker needs space"
-        )
-    return f"it takes no new chunks ({why})" if why else ""
+    refusal = f"({why or 'no room for metadata'}), {NO_DELETIONS if rows.exhausted else ONLY_DELETIONS}"
+    return {"full": f"{disk} is full {refusal}", "database_refusal": refusal}
 
 
 def not_alive(sources: Sources) -> dict[str, MemberView | None]:

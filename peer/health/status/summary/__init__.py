@@ -1,12 +1,20 @@
-"""The parts of the summary that `atoll status` shows. `reports.answers` puts them together; start there.
+"""The summary of the cluster's state, which `atoll status`, `atoll top`, the web UI and alerts show as they get it:
 
-All of it is computed from the answer to `GET /v1/cluster`, without I/O, so clients can do it for older peers.
+    Working, but nas-2 is down. Clients are served by the others.            the title, and the subtitle
+    Can people work?     Yes      files can be read and written              four questions with their answers
+    Is anything lost?    No       all files can be read
+    May a machine fail?  Not now  some data would be unavailable
+    When is repair done? Not yet  when nas-2 is back or replaced
+    To do: Start nas-2 again, with its disks mounted.                        the advice
 
-`hangs` are the warnings about disks that do not answer at all. `refused` says which writes fail (`facts.Refused`).
+It is computed once, without I/O, from `Facts`: the figures of the cluster, its faults, and what is in doubt. It never claims
+more health than the verdict. Start at `build`.
 
-facts      reads facts from that answer
-title      the title, and the sentences below it
+build      puts the parts together
+facts      all that the summary is made from
+questions  the four answers
+title      the title and the subtitle
 causes     names the faults for the title, the worst first
-questions  the answers to four questions, such as "Is anything lost?"
 todo       the remedies, the most urgent first
+naming     names peers by their disks and machines
 """

@@ -1,205 +1,258 @@
-"""Queries on the cluster's status document (`GET /v1/cluster`) that several parts of its summary need."""
+"""All that the summary is made from, and the conclusions that several of its parts need."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from typing import TYPE_CHECKING, Final, Literal
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Final, NamedTuple
 
-from peer.base.reports import node_status
-from peer.base.reports.cluster_status import (
-    PLANNED_CODES,
-    RECHECKING,
-    codes_of,
-    is_only_moving,
-    may_be_starting,
-)
+from peer.base.reports import cluster_status
+from peer.base.reports.cluster_status import RECHECKING
+from peer.base.reports.node_status import full_database_disk
+from peer.base.reports.records import ClusterFacts, Node
+from peer.health.status.faults.disks import DiskSlow
+from peer.health.status.faults.fault import Fault
+from peer.health.status.faults.security import CertificateFault, MissingKey
+from peer.health.status.faults.services import UnfinishedRestore
+from peer.health.status.starts import START_CODES, is_just_after_start
+from peer.health.status.summary import naming
+from peer.health.status.tolerance.refused_writes import Refused
 
-if TYPE_CHECKING:
-    from peer.base.reports.records import ClusterFacts, Node, Reason
-    from peer.base.reports.report import Report
-
-START_CODES: Final = PLANNED_CODES | {
-    "silent",
-    "no_quorum",
-    "fragments_unreadable",
-    "too_few_peers",
-    "not_ready",
-}
-"""The health codes of a cluster whose peers have yet to find each other."""
-START_S: Final = 60.0
-"""For this long after its start, a peer may not have heard of the others."""
-RESTORE_CODES: Final = frozenset({"restoring", "restore_stopped"})
 TOO_FEW_CODES: Final = frozenset({"too_few_peers", "seats_vacant"})
 LOW_TOLERANCE_CODES: Final = TOO_FEW_CODES | {"no_machine_may_fail", "no_failures_tolerated"}
-UNUSABLE_DISK_CODES: Final = tuple(node_status.DISK_CODES.values())
 NO_WRITE_FLAGS: Final = frozenset({"full", "read-only"})
 
-Refused = Literal["none", "chunks", "partitions", "all"]
-"""Which writes fail because of full or read-only disks: "chunks" spares small objects, "partitions" hits only some keys."""
+
+class Doubts(NamedTuple):
+    """What is no fault yet, but may turn out to be one. Each doubt makes an answer "Not known"."""
+
+    overdue: Sequence[str]
+    """The machines or disks that are needed and do not answer, although gossip has not declared them dead."""
+    is_backup_unchecked: bool
+    """Whether a backup may yet show that the disks are older than it is."""
+    link: tuple[str, str] | None
+    """The ends of a network link that may be cut."""
 
 
-def is_by_machine(cluster: ClusterFacts) -> bool:
-    return "machines" in cluster
+@dataclass(frozen=True, kw_only=True)
+class Facts:
+    cluster: ClusterFacts
+    """The figures of the answer to GET /v1/cluster. Read its faults from the next two fields."""
+    reasons: Sequence[Fault]
+    warnings: Sequence[Fault]
+    doubts: Doubts
+    refused_writes: Refused
+    paused_workers: Collection[str]
+    is_drill: bool
+    """Whether the cluster only rehearses a restore from a backup."""
+    loss_limit: str
+    """A clause such as "only 1 disk may be lost for good", if more than that may be down for a while; otherwise ""."""
 
+    @property
+    def nodes(self) -> list[Node]:
+        return self.cluster["nodes"]
 
-def faults(cluster: ClusterFacts) -> list[Reason]:
-    return [*cluster["reasons"], *cluster.get("warnings", [])]
+    @property
+    def is_by_machine(self) -> bool:
+        return "machines" in self.cluster
 
+    # --- faults
 
-def message_of(cluster: ClusterFacts, code: str) -> str:
-    """The message of the first reason with this code; "" if there is none. Warnings do not count."""
-    return next((reason["message"] for reason in cluster["reasons"] if reason["code"] == code), "")
+    @cached_property
+    def faults(self) -> list[Fault]:
+        return [*self.reasons, *self.warnings]
 
+    @cached_property
+    def reason_codes(self) -> set[str]:
+        return {reason.code for reason in self.reasons}
 
-def is_rechecking(cluster: ClusterFacts) -> bool:
-    return any(reason.get("case") == RECHECKING for reason in cluster["reasons"])
+    @cached_property
+    def warning_codes(self) -> set[str]:
+        return {warning.code for warning in self.warnings}
 
+    @cached_property
+    def codes_with_steps(self) -> set[str]:
+        return {fault.code for fault in self.faults if fault.steps}
 
-def unfinished_restore(cluster: ClusterFacts) -> Reason | None:
-    return next((fault for fault in faults(cluster) if fault["code"] in RESTORE_CODES), None)
+    def reason(self, code: str) -> Fault | None:
+        """The first reason with this code. Warnings do not count."""
+        return next((reason for reason in self.reasons if reason.code == code), None)
 
+    def has_reason_with_case(self, case: str) -> bool:
+        return any(reason.case == case for reason in self.reasons)
 
-def missing_key(cluster: ClusterFacts) -> Reason | None:
-    """The first fault about a missing master key that some bucket needs. Unlike other faults with this code, such a
-    fault has `steps` for the operator."""
-    return next(
-        (fault for fault in faults(cluster) if fault["code"] == "encryption_key" and "steps" in fault), None
-    )
+    @property
+    def is_rechecking(self) -> bool:
+        """Whether the damaged objects were last checked before a peer started, which may have brought them back."""
+        return self.has_reason_with_case(RECHECKING)
 
+    @cached_property
+    def unfinished_restore(self) -> UnfinishedRestore | None:
+        return next((fault for fault in self.faults if isinstance(fault, UnfinishedRestore)), None)
 
-def is_offline(cluster: ClusterFacts) -> bool:
-    """Whether no request at all can be served."""
-    partitions = cluster["partitions"]
-    # A partition that is unavailable only for lack of fragments keeps its majority, and still serves small objects.
-    has_no_majority = not codes_of(cluster["reasons"]).isdisjoint(("no_quorum", "cut_off"))
-    return partitions["unavailable"] == partitions["total"] and has_no_majority
+    @cached_property
+    def missing_key(self) -> MissingKey | None:
+        return next((fault for fault in self.faults if isinstance(fault, MissingKey)), None)
 
+    # --- the data
 
-def is_tolerance_unknown(cluster: ClusterFacts) -> bool:
-    """Whether it is unknown how many peers may fail, because erasure-coded fragments may not be in their places."""
-    return "coding" in cluster and cluster["coding"].get("survives_disks") is None
+    @property
+    def is_unavailable(self) -> bool:
+        """Whether at least some data cannot be reached."""
+        return self.cluster["partitions"]["unavailable"] > 0
 
+    @property
+    def is_offline(self) -> bool:
+        """Whether no request at all can be served."""
+        partitions = self.cluster["partitions"]
+        # A partition that is unavailable only for lack of fragments keeps its majority, and still serves small objects.
+        has_no_majority = not self.reason_codes.isdisjoint(("no_quorum", "cut_off"))
+        return partitions["unavailable"] == partitions["total"] and has_no_majority
 
-# --- peers that are down
+    @cached_property
+    def is_only_moving(self) -> bool:
+        """Whether a planned move is all that makes the cluster degraded."""
+        return cluster_status.is_only_moving(self.cluster)
 
+    @property
+    def has_fragments(self) -> bool:
+        return "coding" in self.cluster
 
-def is_down(node: Node) -> bool:
-    return node["standing"]["down"]
+    @property
+    def is_tolerance_unknown(self) -> bool:
+        """Whether it is unknown how many peers may fail, because erasure-coded fragments may not be in their places."""
+        return self.has_fragments and self.cluster["coding"]["survives_disks"] is None
 
+    @property
+    def is_checking_for_losses(self) -> bool:
+        return self.cluster["losses"]["checking"]
 
-def dead_machines(cluster: ClusterFacts) -> list[str]:
-    if not is_by_machine(cluster):
-        return []
-    return [machine["name"] for machine in cluster["machines"]["each"] if machine["down"]]
+    # --- peers that are down
 
+    @cached_property
+    def dead_machines(self) -> list[str]:
+        machines = self.cluster["machines"]["each"] if self.is_by_machine else []
+        return [machine["name"] for machine in machines if machine["down"]]
 
-def down_for_s(cluster: ClusterFacts) -> dict[str, float | None]:
-    """The dead machines and then the other disks or peers that are down, each with the seconds since its last contact."""
-    if is_only_moving(cluster):  # a peer that is about to join is not down
-        return {}
-    machines, is_unavailable = dead_machines(cluster), cluster.get("verdict") == "unavailable"
-    durations: dict[str, float | None] = dict.fromkeys(machines)
-    for node in cluster["nodes"]:
-        # A suspect whose copies do not count (it is not `whole`) may be what makes the cluster unavailable.
-        if is_down(node) or (is_unavailable and node["state"] == "suspect" and not node.get("whole")):
-            name = node["zone"] if node.get("zone") in machines else disk_name(node)
-            known_s = [seconds for seconds in (durations.get(name), node.get("last_heard_s")) if seconds]
-            # For a machine, the latest contact with any of its peers counts.
-            durations[name] = min(known_s, default=None)
-    return durations
+    @cached_property
+    def down_for_s(self) -> dict[str, float | None]:
+        """The dead machines and then the other disks or peers that are down, with the seconds since their last contact."""
+        if self.is_only_moving:  # a peer that is about to join is not down
+            return {}
+        durations: dict[str, float | None] = dict.fromkeys(self.dead_machines)
+        for node in self.nodes:
+            # A suspect whose copies do not count may be what makes the cluster unavailable.
+            is_missed = (
+                self.cluster["verdict"] == "unavailable" and node["state"] == "suspect" and not node["whole"]
+            )
+            if node["standing"]["down"] or is_missed:
+                name = node["zone"] if node["zone"] in self.dead_machines else naming.disk_name(node)
+                known_s = [seconds for seconds in (durations.get(name), node["last_heard_s"]) if seconds]
+                # For a machine, the latest contact with any of its peers counts.
+                durations[name] = min(known_s, default=None)
+        return durations
 
+    @property
+    def down(self) -> list[str]:
+        return list(self.down_for_s)
 
-def disk_name(node: Node) -> str:
-    """As in "/mnt/disk2 on nas-1"; the peer's name if its disk is not known."""
-    return f"{node['disk']['path']} on {node['zone']}" if "disk" in node else node["name"]
+    @cached_property
+    def may_be_starting(self) -> bool:
+        """Whether members are missing, but gossip has never heard of any of them."""
+        return cluster_status.may_be_starting(self.cluster)
 
+    @property
+    def has_just_started(self) -> bool:
+        return is_just_after_start(self.cluster["peer"]["uptime_s"])
 
-def down_names(cluster: ClusterFacts) -> list[str]:
-    return list(down_for_s(cluster))
+    @property
+    def is_starting(self) -> bool:
+        """Whether data is unavailable only because this peer has just started, and has not heard of enough others."""
+        if self.cluster["verdict"] != "unavailable" or not self.may_be_starting:
+            return False
+        own_names = {name for node in self.nodes if node["self"] for name in (node["name"], node["zone"])}
+        # The join of another member, which may be the one that is not heard of, has its own advice.
+        other_joins = self.cluster["epoch"]["kind"] == "joint" and own_names.isdisjoint(self.joining)
+        return not other_joins and self.has_just_started and self.reason_codes <= START_CODES
 
+    # --- peers that run
 
-def has_just_started(cluster: ClusterFacts) -> bool:
-    return "peer" in cluster and cluster["peer"].get("uptime_s", START_S) < START_S
+    @property
+    def joining(self) -> list[str]:
+        return self.cluster.get("joining", [])
 
+    @property
+    def leaving(self) -> list[str]:
+        return self.cluster.get("leaving", [])
 
-def have_just_started(reports: Iterable[Report]) -> bool:
-    return all(report.get("process", {}).get("uptime_s", START_S) < START_S for report in reports)
+    @cached_property
+    def hanging_peers(self) -> list[str]:
+        """The peers whose disk does not answer at all."""
+        return [fault.node for fault in self.warnings if isinstance(fault, DiskSlow) and fault.hangs]
 
+    @cached_property
+    def unwritable_peers(self) -> list[str]:
+        """The peers whose disk is full or read-only."""
+        return [node["name"] for node in self.nodes if NO_WRITE_FLAGS.intersection(node["flags"])]
 
-def is_starting(cluster: ClusterFacts) -> bool:
-    """Whether data is unavailable only because this peer has just started, and has not heard of enough others."""
-    if cluster.get("verdict") != "unavailable" or not may_be_starting(cluster):
-        return False
-    own_names = {name for node in cluster["nodes"] if node["self"] for name in (node["name"], node["zone"])}
-    # The join of another member, which may be the one that is not heard of, has its own advice.
-    other_joins = cluster["epoch"]["kind"] == "joint" and own_names.isdisjoint(cluster.get("joining", ()))
-    return not other_joins and has_just_started(cluster) and codes_of(cluster["reasons"]) <= START_CODES
+    @property
+    def unwritable_disks(self) -> list[str]:
+        """The names of their disks. Where only the disk of the database is full, that one is named."""
+        full = {
+            node["name"]: f"{path} on {node['zone']}"
+            for node in self.nodes
+            if (path := full_database_disk(node))
+        }
+        return naming.disks(self.cluster, [full.get(peer, peer) for peer in self.unwritable_peers])
 
+    @property
+    def failing_writes(self) -> Refused:
+        """Which writes to show as refused: none, unless a full, read-only or hanging disk can be named as the cause."""
+        return self.refused_writes if self.unwritable_peers or self.hanging_peers else "none"
 
-def removable(reasons: list[Reason]) -> bool:
-    """Whether the cluster can go on without each peer or machine that is down."""
-    absences = (
-        reason for reason in reasons if reason["code"] in ("peer_down", "rolled_back", *UNUSABLE_DISK_CODES)
-    )
-    return all(reason.get("removable") for reason in absences)
+    @cached_property
+    def untrusted_peers(self) -> list[str]:
+        """The running peers whose TLS certificate clients refuse."""
+        refused = {
+            fault.who for fault in self.faults if isinstance(fault, CertificateFault) and fault.is_refused
+        }
+        return [
+            node["name"] for node in self._running if not refused.isdisjoint((node["name"], node["zone"]))
+        ]
 
+    @property
+    def trusted_peers(self) -> list[str]:
+        """The other running peers."""
+        return [node["name"] for node in self._running if node["name"] not in self.untrusted_peers]
 
-# --- peers that run
+    @property
+    def _running(self) -> list[Node]:
+        return [node for node in self.nodes if not node["standing"]["down"]]
 
+    # --- what may be stopped
 
-def unwritable_peers(cluster: ClusterFacts) -> list[str]:
-    return [node["name"] for node in cluster["nodes"] if NO_WRITE_FLAGS.intersection(node["flags"])]
+    @cached_property
+    def stoppable_machines(self) -> list[str]:
+        """The running machines that hold data and may be stopped, though only one at a time."""
+        if not self.is_by_machine:
+            return []
+        owning = {node["zone"] for node in self.nodes if node["partitions"]}
+        return [
+            machine["name"]
+            for machine in self.cluster["machines"]["each"]
+            if machine["may_fail"] and not machine["down"] and machine["name"] in owning
+        ]
 
+    @property
+    def needed_machines(self) -> list[str]:
+        """The running machines that must not fail, if another one may. Otherwise there is no need to name them."""
+        if not self.stoppable_machines:
+            return []
+        machines = self.cluster["machines"]["each"]
+        return [machine["name"] for machine in machines if not (machine["may_fail"] or machine["down"])]
 
-def spare_for_writes(cluster: ClusterFacts) -> int:
-    """How many more peers may fail while all writes still succeed; negative if some may fail already.
-
-    A write needs a majority of its owners. This assumes the worst case, in which one partition has all the owners that
-    are down or unwritable. With too few peers, a partition has fewer owners than `replicas`.
-    Use it only if the cluster is not shown by machine, so that `down_names` are the names of peers.
-    """
-    owners = {node["name"] for node in cluster["nodes"] if node["ring"] != "drained"}
-    failed = owners.intersection((*unwritable_peers(cluster), *down_names(cluster)))
-    return int((min(cluster["replicas"], len(owners)) - 1) // 2 - len(failed))
-
-
-def stoppable_machines(cluster: ClusterFacts) -> list[str]:
-    """The running machines that hold data and may be stopped, though only one at a time."""
-    owning = {node["zone"] for node in cluster["nodes"] if node["partitions"]}
-    return [
-        machine["name"]
-        for machine in cluster["machines"]["each"]
-        if machine["may_fail"] and not machine["down"] and machine["name"] in owning
-    ]
-
-
-def has_shared_disk(cluster: ClusterFacts) -> bool:
-    """Whether some of the disks that `tolerates` counts are only folders on one disk."""
-    return "shared_disk" in codes_of(cluster.get("notes", []))
-
-
-def needed_machines(cluster: ClusterFacts) -> list[str]:
-    """The running machines that must not fail, if another one may. Otherwise there is no need to name them."""
-    if not is_by_machine(cluster) or not stoppable_machines(cluster):
-        return []
-    return [
-        machine["name"]
-        for machine in cluster["machines"]["each"]
-        if not (machine["may_fail"] or machine["down"])
-    ]
-
-
-def split_by_certificate(cluster: ClusterFacts) -> tuple[list[str], list[str]]:
-    """The running peers whose TLS certificate clients accept, and those whose certificate they refuse."""
-    subjects = {
-        fault.get("machine", fault.get("node", "")) for fault in faults(cluster) if fault.get("refused")
-    }
-    trusted, untrusted = list[str](), list[str]()
-    for node in cluster["nodes"]:
-        if is_down(node):
-            continue
-        if node["name"] in subjects or node.get("zone") in subjects:
-            untrusted.append(node["name"])
-        else:
-            trusted.append(node["name"])
-    return trusted, untrusted
+    @property
+    def has_shared_disk(self) -> bool:
+        """Whether some of the disks that `tolerates` counts are only folders on one disk."""
+        return any(note["code"] == "shared_disk" for note in self.cluster.get("notes", []))

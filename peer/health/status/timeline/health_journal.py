@@ -17,14 +17,14 @@ from peer.base.reports.records import Coding, Health, Level
 from peer.base.words import counted
 from peer.health.status.cluster import ClusterView
 from peer.health.status.disks import problem_text
-from peer.health.status.faults.texts import STARTING
+from peer.health.status.faults.clocks import skew_text
 from peer.health.status.members import Snapshot
-from peer.health.status.summary.facts import START_CODES, have_just_started
+from peer.health.status.starts import START_CODES, have_just_started
 from peer.health.status.timeline.journal import CLOCK, DISK, ERROR, INFO, REPAIR, RING, WARNING, Journal
-from peer.health.status.verdict.clocks import skew_of
 from peer.replication.replica import Replica
 
 EVERY_S = 5.0
+STARTING = "starting"
 REASONS_MOST = 3
 """An entry about the verdict names at most this many reasons."""
 LEVELS: dict[str, Level] = {"healthy": INFO, "degraded": WARNING, "unavailable": ERROR}
@@ -155,10 +155,10 @@ class HealthJournal:
         before, self._backup_warnings = self._backup_warnings, {}
         for backup in snapshot.backups:
             warnings, known_codes = backup.alert_warnings(), before.get(backup.name, [])
-            self._backup_warnings[backup.name] = [warning["code"] for warning in warnings]
+            self._backup_warnings[backup.name] = [warning.code for warning in warnings]
             for warning in warnings:
-                if warning["code"] not in known_codes:
-                    self._journal.note(WARNING, REPAIR, warning["code"], warning["message"])
+                if warning.code not in known_codes:
+                    self._journal.note(WARNING, REPAIR, warning.code, warning.message)
             if known_codes and not warnings:
                 # The warnings also end if the backup's disk is unplugged, and another backup takes its place.
                 state = (
@@ -172,7 +172,7 @@ class HealthJournal:
         for member, skew_s in snapshot.skews.items():
             if is_skewed(skew_s) and member not in self._skewed and member in names:
                 self._skewed[member] = names[member]
-                message = f"the clock of {names[member]} is {skew_of(skew_s)}"
+                message = f"the clock of {names[member]} is {skew_text(skew_s)}"
                 self._journal.note(WARNING, CLOCK, "clock_skew", message)
             elif not is_skewed(skew_s) and (name := self._skewed.pop(member, None)):
                 self._journal.note(INFO, CLOCK, "clock_right", f"the clock of {name} is right again")

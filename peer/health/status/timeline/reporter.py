@@ -16,6 +16,7 @@ from peer.base.jobs.loops import every
 from peer.base.reports.records import Certificate, Condition, Level
 from peer.base.reports.report import Report, WorkerReport
 from peer.base.words import counted
+from peer.health.status.reasons import database_refusal
 from peer.health.status.timeline.journal import (
     DAMAGE,
     DISK,
@@ -128,8 +129,10 @@ class Reporter:
             if flag == "slow":
                 level, slow = WARNING, condition["slow"]
                 message += f": one {slow['operation']} took {slow['took_s']:g} s" if slow else ""
+            elif flag == "full" and database_refusal(info):
+                message = info["full"]  # it says which disk is full
             elif cause := (info["full"] if flag == "full" else condition["read_only"]):
-                message = cause if f" is {flag}" in cause else f"{message}: {cause}"
+                message += f": {cause}"
             self._journal.note(level, DISK, _flag_code(flag), message)
         for flag in sorted(cleared & ENDED.keys()):
             self._journal.note(INFO, DISK, f"{_flag_code(flag)}_over", f"the disk {ENDED[flag]}")

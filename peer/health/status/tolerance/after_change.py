@@ -16,9 +16,7 @@ def describe_tolerance(snapshot: Snapshot, wanted: Epoch) -> str:
     """
     wanted = staying(wanted)  # without the members that are leaving
     if cut := links.cut_links(snapshot):
-        return (
-            f"Repair the network first: {cut[0]['message']}, so the change may stall, and requests may fail."
-        )
+        return f"Repair the network first: {cut[0].message}, so the change may stall, and requests may fail."
     # The ring records each member's machine as its zone. If disks were moved, the snapshot has corrected their zones.
     if isinstance(snapshot.epoch, RealZonesEpoch):
         wanted = RealZonesEpoch.from_ring(wanted, snapshot.epoch.strays)  # make the same corrections

@@ -5,10 +5,20 @@ from __future__ import annotations
 from functools import cached_property
 
 from peer.base.erasure import PLAIN
-from peer.base.reports.records import Coding, Reason
+from peer.base.reports.records import Coding
 from peer.base.reports.steps import Step
-from peer.health.status.faults import texts
 from peer.health.status.faults.advice import step
+from peer.health.status.faults.data import FragmentsUnreadable
+from peer.health.status.faults.fault import Fault
+from peer.health.status.faults.peers import CodecSlow
+from peer.health.status.faults.repair import (
+    FragmentsOnAbsentPeers,
+    FragmentsSought,
+    FragmentsToMove,
+    FragmentsUnconfirmed,
+    Move,
+)
+from peer.health.status.faults.tolerance import FragmentsShareMachine, NoMachineUntilRepaired, SeatsVacant
 from peer.health.status.members import Snapshot
 from peer.health.status.tolerance import recoding
 from peer.health.status.tolerance.coded_tolerance import CodedTolerance
@@ -35,18 +45,18 @@ class Coded(CodedTolerance):
 
     # --- reasons
 
-    def reasons(self) -> list[Reason]:
-        reasons: list[Reason] = []
+    def reasons(self) -> list[Fault]:
+        reasons: list[Fault] = []
         if partitions := self.unreadable_partitions():  # the parts of the data with fewer than k holders up
-            reasons.append(texts.fragments_unreadable(partitions, self.seatmap.k, self.seatmap.width))
+            reasons.append(FragmentsUnreadable(partitions, self.seatmap.k, self.seatmap.width))
         some_fragments_have_no_holder = bool(self._progress.vacant_seats)
         if some_fragments_have_no_holder:
             reasons.append(self._too_few_holders())
-        if message := self.moving():
-            reasons.append(texts.FRAGMENTS_MOVING(message))
+        if moving := self.moving():
+            reasons.append(moving)
         return reasons
 
-    def _too_few_holders(self) -> Reason:
+    def _too_few_holders(self) -> Fault:
         """The reason for a code that is wider than the cluster, such as 4+2 after one of six disks was removed.
 
         Its advice is to add disks, or else to choose a narrower code. If the ring would refuse any code, the
@@ -59,12 +69,12 @@ class Coded(CodedTolerance):
         metadata_copies = snapshot.epoch.replicas
         has_a_disk_for_each_copy = holder_count >= metadata_copies
         is_any_code_allowed = metadata_copies >= MIN_REPLICAS_FOR_CODE and has_a_disk_for_each_copy
-        return texts.seats_vacant(
-            str(self._code), width, holder_count, add_disks, another_fits=is_any_code_allowed
+        return SeatsVacant(
+            str(self._code), width, holder_count, add_disks, does_another_code_fit=is_any_code_allowed
         )
 
-    def moving(self) -> str:
-        """Return a message that says why fragments may be misplaced; "" if none are."""
+    def moving(self) -> Move | None:
+        """The fault that says why fragments may be misplaced; None if none are."""
         snapshot = self._snapshot
         # These members have found misplaced fragments, or have not finished their scan.
         suspected = snapshot.with_misplaced
@@ -73,26 +83,26 @@ class Coded(CodedTolerance):
             # lacks fragments delays that, but is reported elsewhere.
             awaits_confirmation = snapshot.epoch.unsettled
             if awaits_confirmation and not snapshot.lacking_fragments:
-                return texts.FRAGMENTS_UNCONFIRMED
-            return ""
+                return FragmentsUnconfirmed()
+            return None
         if found_so_far := self._progress.misplaced_fragments:
-            return texts.fragments_to_move(found_so_far, has_code=bool(self._code))
+            return FragmentsToMove(found_so_far, has_code=bool(self._code))
         if unable_to_scan := suspected & self._down:
-            return texts.fragments_only_on(snapshot.describe(unable_to_scan))
-        return texts.fragments_sought_on(snapshot.describe(suspected))
+            return FragmentsOnAbsentPeers(snapshot.describe(unable_to_scan))
+        return FragmentsSought(snapshot.describe(suspected))
 
     # --- warnings
 
-    def warnings(self) -> list[Reason]:
+    def warnings(self) -> list[Fault]:
         """Return a warning for each peer that computes fragments in plain Python, for lack of the fast library."""
         snapshot = self._snapshot
         return [
-            texts.codec_slow(peer.name)
+            CodecSlow(peer.name)
             for peer in snapshot.answering
             if snapshot.info(peer.id).get("codec") == PLAIN
         ]
 
-    def exposed(self, tolerates: int) -> list[Reason]:
+    def exposed(self, tolerates: int) -> list[Fault]:
         """Return a warning if the failure of one machine would leave too few fragments of some chunk.
 
         `tolerates` is the number of single disks that may fail now.
@@ -105,13 +115,13 @@ class Coded(CodedTolerance):
         fragments_by_machine = spread.max_copies  # the most fragments that each machine has of any one chunk
         if crowded := sorted(machine for machine, count in fragments_by_machine.items() if count > code.m):
             most = max(fragments_by_machine.values())
-            return [texts.fragments_share_machine(crowded, most, str(code), code.width, code.m)]
+            return [FragmentsShareMachine(crowded, most, str(code), code.width, code.m)]
         # The layout is good. But while holders are down or lack fragments, a machine may be needed all the same.
         # If not even a disk may fail, a more general warning says so.
         if self.fragments_in_place and tolerates > 0:
             machines_that_may_fail = self._fragment_margin().machines
             if machines_that_may_fail <= 0:
-                return [texts.no_machine_until_repaired(has_fragments=True)]
+                return [NoMachineUntilRepaired(has_fragments=True)]
         return []
 
 

@@ -10,8 +10,8 @@ from collections.abc import Collection, Iterable
 from statistics import mean
 from typing import Final
 
-from peer.base.reports.records import Reason
-from peer.health.status.faults import texts
+from peer.health.status.faults.fault import Fault
+from peer.health.status.faults.network import CutOff, LinkDown, LinkLossy, LinkNarrow
 from peer.health.status.members import Snapshot
 
 MAX_TOLD: Final = 30
@@ -21,9 +21,9 @@ Link = tuple[str, str]
 """The ids of the sending member and of the receiving member."""
 
 
-def cut_links(snapshot: Snapshot) -> list[Reason]:
+def cut_links(snapshot: Snapshot) -> list[Fault]:
     """One health reason for each pair of machines or peers of which at least one cannot reach the other."""
-    groups, reasons = _group_by_names(snapshot, snapshot.reach.cuts), list[Reason]()
+    groups, reasons = _group_by_names(snapshot, snapshot.reach.cuts), list[Fault]()
     narrow_counts = Counter(source for source, _ in _group_by_names(snapshot, snapshot.reach.narrow))
     for (source, target), links in groups.items():
         reverse_links = groups.get((target, source), [])
@@ -32,16 +32,16 @@ def cut_links(snapshot: Snapshot) -> list[Reason]:
         if not snapshot.reach.narrow.isdisjoint(links):
             # The end with more such links is more likely at fault.
             first, second = sorted((target, source), key=lambda name: -narrow_counts[name])
-            reasons.append(texts.link_narrow(first, second, with_steps=snapshot.by_machine))
+            reasons.append(LinkNarrow(first, second, by_machine=snapshot.by_machine))
             continue
         reasons.append(
-            texts.link_down(
+            LinkDown(
                 source,
                 target,
                 snapshot.describe({member for _, member in links}),
                 _receiving_addresses(snapshot, links),
                 _receiving_addresses(snapshot, reverse_links) if source != target else [],
-                with_steps=snapshot.by_machine,
+                by_machine=snapshot.by_machine,
             )
         )
     return reasons[:MAX_TOLD]
@@ -64,7 +64,7 @@ def doubted_link(snapshot: Snapshot) -> tuple[str, str] | None:
     return next(iter(_group_by_names(snapshot, doubted)), None)
 
 
-def lossy_links(snapshot: Snapshot) -> list[Reason]:
+def lossy_links(snapshot: Snapshot) -> list[Fault]:
     """One warning for each direction of a link that loses packets."""
     living = {member.id for member in snapshot.living}
     losses = {
@@ -73,19 +73,19 @@ def lossy_links(snapshot: Snapshot) -> list[Reason]:
         for source, lost_fraction in snapshot.info(target.id).get("lossy", {}).items()
         if source in living
     }
-    warnings: list[Reason] = []
+    warnings: list[Fault] = []
     for (source, target), links in _group_by_names(snapshot, losses).items():
         percent = 10 * round(10 * mean(losses[link] for link in links))
-        warnings.append(texts.link_lossy(source, target, percent))
+        warnings.append(LinkLossy(source, target, percent))
     return warnings[:MAX_TOLD]
 
 
-def cut_off_reason(snapshot: Snapshot, members: Collection[str]) -> list[Reason]:
+def cut_off_reason(snapshot: Snapshot, members: Collection[str]) -> list[Fault]:
     """The health reason for `members` that cannot serve requests, because cut links hide too many peers from them."""
     if not members:
         return []
     zones = sorted({member.zone for member in snapshot.epoch.everybody if member.id in members})
-    return [texts.cut_off(snapshot.describe(members), zones if snapshot.by_machine else ())]
+    return [CutOff(snapshot.describe(members), zones if snapshot.by_machine else ())]
 
 
 def _group_by_names(snapshot: Snapshot, links: Iterable[Link]) -> dict[tuple[str, str], list[Link]]:

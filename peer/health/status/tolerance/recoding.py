@@ -12,7 +12,7 @@ from typing import Final
 from atoll.base.uncoded import CODER_WAITS
 from peer.base.reports.report import WorkerReport
 from peer.health.status.capacity import forecast
-from peer.health.status.faults import texts
+from peer.health.status.estimates import rough_duration
 from peer.health.status.members import Snapshot
 from peer.health.status.tolerance.seatmap import SeatMap
 from ring.members import ACTIVE
@@ -109,7 +109,7 @@ class Recoding:
         else:
             state = "is still copies, and is being coded"
         left_s = self.left_s()
-        time_left = "" if left_s is None else f"; {texts.rough_duration(left_s)} left"
+        time_left = "" if left_s is None else f"; {rough_duration(left_s)} left"
         return f"{subject} {state}{time_left}."
 
     def _obstacle(self) -> str:

@@ -6,11 +6,15 @@ may store them in place of owners.
 
 from __future__ import annotations
 
+from typing import Literal
+
 from peer.health.status.members import Snapshot
-from peer.health.status.summary.facts import Refused
 from peer.health.status.verdict.assessment import Partitions
 from peer.replication.replica import Replica
 from ring.zones import Quorum
+
+Refused = Literal["none", "chunks", "partitions", "all"]
+"""Which writes fail because of full or read-only disks: "chunks" spares small objects, "partitions" hits only some keys."""
 
 
 def refused_writes(snapshot: Snapshot, partitions: Partitions, replica: Replica) -> Refused:

@@ -11,7 +11,8 @@ from typing import NamedTuple
 
 from peer.base.reports.records import Reason
 from peer.base.words import names
-from peer.health.status.faults import texts
+from peer.health.status.faults.fault import Fault
+from peer.health.status.faults.tolerance import DatabasesShareDisk, DirectoriesShareDisk
 from peer.health.status.members import Snapshot
 from peer.storage.datadir import MIRRORED_FILE
 
@@ -23,9 +24,9 @@ class SharedRows(NamedTuple):
     path: str
     members: set[str]
 
-    def warning(self) -> Reason:
+    def warning(self) -> Fault:
         """The warning to show if the cluster would not survive the loss of this disk."""
-        return texts.databases_share_disk(self.machine, self.path, len(self.members), MIRRORED_FILE)
+        return DatabasesShareDisk(self.machine, self.path, len(self.members), MIRRORED_FILE)
 
 
 class SharedDisk(NamedTuple):
@@ -38,8 +39,8 @@ class SharedDisk(NamedTuple):
     paths: list[str]
     members: set[str]
 
-    def warning(self) -> Reason:
-        return texts.directories_share_disk(self.machine, self.paths)
+    def warning(self) -> Fault:
+        return DirectoriesShareDisk(self.machine, self.paths)
 
 
 def find_shared_disks(snapshot: Snapshot) -> list[SharedRows | SharedDisk]:

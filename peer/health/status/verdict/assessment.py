@@ -10,7 +10,8 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable
 
 from peer.base.reports import records
-from peer.health.status.faults.texts import renew_certificate
+from peer.health.status.faults.fault import Fault
+from peer.health.status.faults.security import CertificateFault, renew_certificate
 from peer.health.status.members import Snapshot
 from peer.health.status.reasons import warnings_of
 from peer.health.status.tolerance.coding import Coded
@@ -181,12 +182,11 @@ def _count_with_cut_links(
     return counts, spare_in_worst_view, cut_off
 
 
-def _peer_warnings(snapshot: Snapshot) -> list[records.Reason]:
+def _peer_warnings(snapshot: Snapshot) -> list[Fault]:
     """The warnings from the peers' own reports. Under `atoll serve`, those about a certificate get steps to renew it."""
     served = {member.name: member.zone for member in snapshot.answering if member.id in snapshot.disks.served}
     warnings = warnings_of(snapshot.reports)
     for warning in warnings:
-        if warning["code"] == "tls_certificate" and warning["node"] in served:
-            machine = served[warning["node"]]
-            warning.update(renew_certificate(machine, by_setup=machine in snapshot.setup_machines))
+        if isinstance(warning, CertificateFault) and (machine := served.get(warning.node)):
+            warning.plan = renew_certificate(machine, by_setup=machine in snapshot.setup_machines)
     return warnings

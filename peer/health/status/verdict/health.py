@@ -7,15 +7,19 @@ once. The verdict never claims more health than is known: a member that might la
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import NamedTuple
 
-from peer.base.reports.records import Coding, Health, Reason, Verdict
+from peer.base.reports import records
+from peer.base.reports.records import Coding, Health, Verdict
 from peer.health.status.capacity import shortage
-from peer.health.status.faults import texts
 from peer.health.status.faults.advice import advice, for_services
+from peer.health.status.faults.disks import DiskFull
+from peer.health.status.faults.fault import Fault
+from peer.health.status.faults.repair import wait_for_join
+from peer.health.status.faults.tolerance import NoFailuresTolerated
 from peer.health.status.members import Snapshot
 from peer.health.status.placement import rezoning
-from peer.health.status.summary.build import no_tolerance_warning
-from peer.health.status.summary.causes import one_of
+from peer.health.status.summary.naming import one_of
 from peer.health.status.tolerance.coding import Coded
 from peer.health.status.verdict import machines, missing, peer_remedies, rules, stalled_disks
 from peer.health.status.verdict.assessment import Assessment, Partitions
@@ -30,19 +34,42 @@ CURED_BY_GROWTH = (
 """The health codes whose remedy is to add a disk or a machine."""
 
 
-def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]) -> Health:
+class Diagnosis(NamedTuple):
+    verdict: Verdict
+    reasons: list[Fault]
+    warnings: list[Fault]
+    tolerates: int
+    partitions: records.Partitions
+    coding: Coding | None
+    """None unless the cluster has erasure-coded data."""
+
+    def to_record(self) -> Health:
+        health: Health = {
+            "verdict": self.verdict,
+            "reasons": [reason.to_record() for reason in self.reasons],
+            "warnings": [warning.to_record() for warning in self.warnings],
+            "tolerates": self.tolerates,
+            "partitions": self.partitions,
+        }
+        if self.coding:
+            health["coding"] = self.coding
+        return health
+
+
+def diagnose(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]) -> Diagnosis:
     """Evaluate a snapshot of the members. `not_ready` says why this peer does not take part in the ring, if it does not."""
     cluster = Assessment(snapshot, partitions, not_ready)
-    reasons = [
-        shortage.with_disk_advice(snapshot, reason) for reason in rules.apply(rules.REASON_RULES, cluster)
-    ]
+    reasons = rules.apply(rules.REASON_RULES, cluster)
     warnings = rules.apply(rules.WARNING_RULES, cluster)
-    state: Verdict = "degraded" if reasons else "healthy"
+    verdict: Verdict = "degraded" if reasons else "healthy"
     if cluster.counts["unavailable"]:
-        state = "unavailable"
-    # Add the general warning that no further peer may fail, unless a rule has given a more specific one.
-    if all(warning["code"] != "no_failures_tolerated" for warning in warnings):
-        warnings += no_tolerance_warning(state, cluster.tolerates)
+        verdict = "unavailable"
+    elif not cluster.tolerates and all(warning.code != NoFailuresTolerated.code for warning in warnings):
+        warnings.append(NoFailuresTolerated())  # no rule has given a more specific warning
+
+    for reason in reasons:
+        if isinstance(reason, DiskFull):
+            shortage.advise_full_disk(snapshot, reason)
     missing.add_steps_for_missing_members(snapshot, reasons)
     if snapshot.by_machine:
         reasons = machines.merge_by_machine(snapshot, reasons)
@@ -52,18 +79,13 @@ def verdict(snapshot: Snapshot, partitions: Partitions, not_ready: Iterable[str]
     _advise_waiting_for_joins(snapshot, faults)
     stalled_disks.advise(snapshot, faults)
     _adapt_steps_to_services(snapshot, faults)
-    health: Health = {
-        "verdict": state,
-        "reasons": reasons,
-        "warnings": warnings,
-        "tolerates": cluster.tolerates,
-        "partitions": cluster.counts,
-    }
-    if coded := cluster.coded:  # the cluster has erasure-coded data
+
+    tolerates, coding = cluster.tolerates, None
+    if coded := cluster.coded:
         if not coded.fragments_in_place:  # fragments may be anywhere, so no failure is known to be safe
-            health["tolerates"] = 0
-        health["coding"] = _erasure_coding_report(cluster, coded, health["tolerates"])
-    return health
+            tolerates = 0
+        coding = _erasure_coding_report(cluster, coded, tolerates)
+    return Diagnosis(verdict, reasons, warnings, tolerates, cluster.counts, coding)
 
 
 def _erasure_coding_report(cluster: Assessment, coded: Coded, peers_may_fail: int) -> Coding:
@@ -86,7 +108,7 @@ def _erasure_coding_report(cluster: Assessment, coded: Coded, peers_may_fail: in
     return report
 
 
-def _advise_rezoning(cluster: Assessment, warnings: list[Reason]) -> None:
+def _advise_rezoning(cluster: Assessment, warnings: list[Fault]) -> None:
     """If no machine may fail although there are three or more, advise correcting the zones of moved disks, if any.
 
     A disk that is moved to another machine keeps its zone, so two copies can end up on one machine.
@@ -95,13 +117,13 @@ def _advise_rezoning(cluster: Assessment, warnings: list[Reason]) -> None:
     if len(machines_with_copies) < 3:
         return
     for warning in warnings:
-        if warning["code"] == "no_machine_may_fail" and (
+        if warning.code == "no_machine_may_fail" and (
             steps := rezoning.steps_to_correct_zones(cluster.snapshot)
         ):
-            warning.update(advice(*steps))
+            warning.plan = advice(*steps)
 
 
-def _advise_waiting_for_joins(snapshot: Snapshot, faults: list[Reason]) -> None:
+def _advise_waiting_for_joins(snapshot: Snapshot, faults: list[Fault]) -> None:
     """While peers are joining and no other member is down, advise waiting instead of adding or starting peers."""
     absent, newly_admitted = peer_remedies.absent(snapshot), snapshot.epoch.joining | snapshot.awaited
     if not absent <= newly_admitted or any(map(snapshot.disks.is_unusable, absent)):
@@ -113,16 +135,16 @@ def _advise_waiting_for_joins(snapshot: Snapshot, faults: list[Reason]) -> None:
     is_replacement = len(snapshot.epoch.everybody) > len(snapshot.epoch.members)
     may_abort = is_replacement and absent <= snapshot.epoch.joining
     for fault in faults:
-        if running_joiners and fault["code"] in CURED_BY_GROWTH:
-            fault.update(texts.wait_for_join(running_joiners, are_seen=True))
-        elif absent_are_starting and fault["code"] in ("peer_down", "no_quorum"):
+        if running_joiners and fault.code in CURED_BY_GROWTH:
+            fault.plan = wait_for_join(running_joiners, are_seen=True)
+        elif absent_are_starting and fault.code in ("peer_down", "no_quorum"):
             names = snapshot.display_names(absent)
-            fault.update(texts.wait_for_join(names, are_seen=False, may_abort=may_abort))
+            fault.plan = wait_for_join(names, are_seen=False, may_abort=may_abort)
 
 
-def _adapt_steps_to_services(snapshot: Snapshot, faults: list[Reason]) -> None:
+def _adapt_steps_to_services(snapshot: Snapshot, faults: list[Fault]) -> None:
     """Reword the advice to use systemctl on machines where `atoll setup` has installed Atoll as a service."""
     for fault in faults:
-        steps = for_services(fault.get("steps", ()), snapshot.setup_machines)
+        steps = for_services(fault.steps, snapshot.setup_machines)
         if any("service" in step for step in steps):
-            fault.update(advice(*steps))
+            fault.plan = advice(*steps)

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from peer.base.reports.records import Reason
-from peer.health.status.faults import texts
+from peer.health.status.faults.fault import Case, Fault
+from peer.health.status.faults.security import MissingKey
 from peer.health.status.members import Snapshot
 from ring.members import Member
 
@@ -54,28 +54,27 @@ class Keyless:
         """How many machines may fail while one with the key remains; at most `limit`, and -1 if none has the key."""
         return min(limit, len({peer.zone for peer in self._holders}) - 1) if self.peers else limit
 
-    def faults(self) -> list[Reason]:
+    def faults(self) -> list[Fault]:
         """One fault for each machine (zone) that lacks the key, or for each peer if peers are not grouped by machine."""
-        snapshot, faults = self._snapshot, dict[str, Reason]()
+        snapshot, faults = self._snapshot, dict[str, Fault]()
         holders = snapshot.display_names({peer.id for peer in self._holders})
         affects_all = any(keys.get("affects") == "all" for keys in self._reports.values())
         has_full_backup = any(not backup.report["left_out"] for backup in snapshot.backups)
         no_member_has_key = len(self.peers) == len(snapshot.epoch.members)
-        offer_restore = has_full_backup and no_member_has_key
+        case: Case = ""
+        if not holders:
+            case = "all_files" if affects_all else "encrypted_files"
         for peer in self.peers:
-            name, keys = peer.zone if snapshot.by_machine else peer.name, self._reports[peer.id]
-            fault = texts.missing_key(
-                name,
+            keys = self._reports[peer.id]
+            fault = MissingKey(
+                peer.name,
                 keys.get("problem"),
                 has_other_key=bool(keys.get("masters")),
                 holders=holders,
-                affects_all=affects_all,
+                may_restore=has_full_backup and no_member_has_key,
+                is_served=peer.id in snapshot.disks.served,
+                machine=peer.zone if snapshot.by_machine else "",
+                case=case,
             )
-            fault["node"] = peer.name
-            fault.update(
-                texts.supply_key(
-                    name, offer_restore=offer_restore, is_served=peer.id in snapshot.disks.served
-                )
-            )
-            faults.setdefault(name, fault | {"machine": name} if snapshot.by_machine else fault)
+            faults.setdefault(fault.who, fault)
         return list(faults.values())

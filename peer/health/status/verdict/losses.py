@@ -8,13 +8,15 @@ from __future__ import annotations
 import math
 from collections.abc import Collection, Iterable
 
-from peer.base.remedies import ORIGINAL_DISKS
-from peer.base.reports.records import Losses, Reason
+from peer.base.reports.cluster_status import RECHECKING
+from peer.base.reports.records import Losses
 from peer.base.reports.report import LossReport, Report
 from peer.base.times import iso_time
-from peer.health.status.faults import texts
+from peer.health.status.faults.data import DataNotFound, ObjectsDamaged
+from peer.health.status.faults.fault import Fault
+from peer.health.status.faults.repair import CheckingObjects
 from peer.health.status.members import Snapshot
-from peer.health.status.summary.facts import START_S
+from peer.health.status.starts import START_S
 from peer.health.status.tolerance.reach import cut_from
 from peer.replication.healing.scrub import Scrub
 from ring.members import Member
@@ -90,38 +92,26 @@ def may_lose_data(snapshot: Snapshot, members: Collection[str], further: int = 0
     return is_beyond_code or count >= snapshot.epoch.table.width
 
 
-def _originals_first(reason: Reason, otherwise: str) -> Reason:
-    remedy = f"{ORIGINAL_DISKS} Otherwise {otherwise}."
-    changed = reason | {"remedy": remedy}
-    changed.pop("steps", None)
-    return changed
-
-
-def with_losses(snapshot: Snapshot, reasons: list[Reason]) -> list[Reason]:
+def with_losses(snapshot: Snapshot, reasons: list[Fault]) -> list[Fault]:
     """Add to the cluster's health `reasons` one for objects that are lost, may be lost, or are being checked."""
     reports = _reports(snapshot, snapshot.living)
-    others = [reason for reason in reasons if reason["code"] != "chunks_missing"]
-    may_be_copies = any(snapshot.info(one).get("losses", {}).get("lacked_chunks") for one in snapshot.damaged)
+    others = [reason for reason in reasons if reason.code != "chunks_missing"]
+    may_be_old_disks = any(
+        snapshot.info(one).get("losses", {}).get("lacked_chunks") for one in snapshot.damaged
+    )
     if lost := losses(snapshot)["objects"]:
-        damaged = (
-            texts.objects_being_rechecked(lost) if _is_rechecking(snapshot) else texts.objects_damaged(lost)
-        )
-        if may_be_copies:
-            damaged = _originals_first(
-                damaged, "run `atoll repair damaged`, which says how to restore the files"
-            )
+        damaged = ObjectsDamaged(lost, may_be_old_disks, case=RECHECKING if _is_rechecking(snapshot) else "")
         # `chunks_missing` advises starting the peers that are down. If none is, it has nothing to add.
         return [damaged, *(reasons if snapshot.dead else others)]
     has_chunks_missing = len(others) < len(reasons)
     if (
-        may_be_copies
+        may_be_old_disks
         and not snapshot.dead
         and (has_chunks_missing or may_lose_data(snapshot, snapshot.damaged))
     ):
-        missing = texts.data_not_found(all_are_up=True)
-        return [*others, _originals_first(missing, "wait until Atoll has looked for other copies")]
+        return [*others, DataNotFound(are_all_up=True, may_be_old_disks=True)]
     if any(report.get("unsure") for report in reports) and not has_chunks_missing:
-        return [*reasons, texts.data_not_found(all_are_up=not snapshot.dead)]
+        return [*reasons, DataNotFound(are_all_up=not snapshot.dead)]
     if any(report.get("checking") for report in reports):
-        return [*reasons, texts.checking_objects()]
+        return [*reasons, CheckingObjects()]
     return reasons

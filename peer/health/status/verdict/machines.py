@@ -4,19 +4,16 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
-from typing import Final
 
 from peer.base.reports.node_status import CAUTION, FINE, URGENT
-from peer.base.reports.records import Disk, Machine, Node, Reason, Severity
-from peer.health.status.faults import texts
+from peer.base.reports.records import Disk, Machine, Node, Severity
+from peer.health.status.faults.codes import CODES
+from peer.health.status.faults.fault import Fault
 from peer.health.status.members import Snapshot
 from peer.health.status.tolerance.coding import Coded
 from peer.health.status.tolerance.spread import Spread
 from peer.health.status.verdict.keyless import Keyless
 from ring.members import LEAVING
-
-MERGEABLE_CODES: Final = frozenset(name for name, code in texts.CODES.items() if code.per_machine)
-"""The health codes that are reported once for a machine if all its peers have them."""
 
 
 def machine_states(
@@ -73,26 +70,20 @@ def _state_text(peers: Sequence[Node], unused_disks: Sequence[Disk]) -> str:
     return f"{len(peers)} of {len(peers) + bad_unused} in use" if bad_unused else "alive"
 
 
-def merge_by_machine(snapshot: Snapshot, reasons: list[Reason]) -> list[Reason]:
-    """If all peers of a machine have the same fault with the same details, report it once, for the machine."""
+def merge_by_machine(snapshot: Snapshot, faults: list[Fault]) -> list[Fault]:
+    """If all peers of a machine have the same fault with the same figures, report it once, for the machine."""
     zones = {member.name: member.zone for member in snapshot.epoch.members}
-
-    def without_peer(reason: Reason) -> tuple[str, str, str]:
-        peer = reason.get("node", "")
-        return reason["code"], zones.get(peer, ""), reason["message"].removeprefix(peer)
-
-    counts = Counter(without_peer(reason) for reason in reasons if reason["code"] in MERGEABLE_CODES)
-    result, seen = [], set()
-    for reason in reasons:
-        _, machine, rest_of_message = key = without_peer(reason)
-        peer_count = len(snapshot.machines.get(machine, ()))
-        is_shared_by_all = peer_count > 1 and counts[key] == peer_count
-        if not is_shared_by_all:
-            result.append(reason)
-        elif key not in seen:
-            seen.add(key)
-            result.append(reason | {"machine": machine, "message": machine + rest_of_message})
-    return result
+    by_machine: dict[tuple[str, type[Fault]], list[Fault]] = {}
+    for fault in faults:
+        if CODES[fault.code].per_machine and fault.node in zones:
+            by_machine.setdefault((zones[fault.node], type(fault)), []).append(fault)
+    merged: set[int] = set()
+    for (machine, _), (first, *others) in by_machine.items():
+        is_shared_by_all = len(others) == len(snapshot.machines[machine]) - 1
+        if others and is_shared_by_all and all(other.figures == first.figures for other in others):
+            first.machine = machine
+            merged.update(map(id, others))
+    return [fault for fault in faults if id(fault) not in merged]
 
 
 # --- peers that join or leave. If a whole machine does, its name stands for its peers.

@@ -9,11 +9,20 @@ their data, so that neither goes on with stale data.
 
 from __future__ import annotations
 
-from peer.base.reports.records import Reason
 from peer.base.reports.steps import Step
 from peer.health.status.capacity.shortage import steps_for_room
-from peer.health.status.faults import texts
 from peer.health.status.faults.advice import advice
+from peer.health.status.faults.fault import Fault
+from peer.health.status.faults.tolerance import (
+    CopiesShareMachine,
+    CopiesWaiting,
+    MirrorComparing,
+    NoMachineUntilRepaired,
+    OneCopy,
+    TwoCopies,
+    TwoCopiesOnTwoMachines,
+    undrain,
+)
 from peer.health.status.members import Snapshot
 from peer.health.status.tolerance.spread import Spread
 from peer.health.status.verdict.peer_remedies import add_machine, machine_argument
@@ -21,7 +30,7 @@ from ring.epoch import Epoch
 from ring.members import ACTIVE, DRAINING
 
 
-def tolerance_warnings(snapshot: Snapshot, spread: Spread, tolerates: int) -> list[Reason]:
+def tolerance_warnings(snapshot: Snapshot, spread: Spread, tolerates: int) -> list[Fault]:
     """Return at most one warning. `tolerates` is the number of single disks that may fail now."""
     copies = snapshot.epoch.table.width
     # While the ring changes, `copies` describes only the new layout. The checks on `spread` cover the old one, too.
@@ -36,9 +45,8 @@ def tolerance_warnings(snapshot: Snapshot, spread: Spread, tolerates: int) -> li
     most_on_one_machine, margin_when_healthy = max(spread.max_copies.values()), spread.margin()
     if most_on_one_machine > 1 and margin_when_healthy.machines == 0:
         needed = sorted(margin_when_healthy.needed)
-        warning = texts.copies_share_machine(needed, len(spread.machines), most_on_one_machine, copies)
-        warning.update(advice(_step_for_another_machine(snapshot, spread)))
-        return [warning]
+        plan = advice(_step_for_another_machine(snapshot, spread))
+        return [CopiesShareMachine(needed, len(spread.machines), most_on_one_machine, copies, plan=plan)]
 
     # Otherwise a machine is needed only for a while, until copies on the other machines are back.
     if tolerates == 0:  # a more general warning says that not even a disk may fail
@@ -46,49 +54,43 @@ def tolerance_warnings(snapshot: Snapshot, spread: Spread, tolerates: int) -> li
     # These members are down, have missed writes, or still fetch chunks that may so far be on only one machine.
     unreliable_members = snapshot.lacking_or_spreading
     margin_now = snapshot.reach.margin(spread, unreliable_members)  # `reach` also considers cut network links
-    return [texts.no_machine_until_repaired(has_fragments=False)] if margin_now.machines <= 0 else []
+    return [NoMachineUntilRepaired(has_fragments=False)] if margin_now.machines <= 0 else []
 
 
 def _step_for_another_machine(snapshot: Snapshot, spread: Spread) -> Step:
     """Advise using a machine that an operator has drained of data, if there is one, or else adding a machine."""
     drained = {member.zone for member in snapshot.epoch.members if member.state == DRAINING} - spread.machines
     if drained:
-        return texts.undrain(min(drained), machine_argument(snapshot, min(drained)))
+        return undrain(min(drained), machine_argument(snapshot, min(drained)))
     return add_machine(snapshot)
 
 
-def _too_few_copies(snapshot: Snapshot, spread: Spread) -> Reason:
+def _too_few_copies(snapshot: Snapshot, spread: Spread) -> Fault:
     """The warning for one or two copies. If two copies are on two machines, it speaks of machines instead of disks."""
     copies, disk_count = snapshot.epoch.table.width, len(spread.owners)
     warning = _no_disk_may_fail(snapshot, copies, disk_count)
-    if copies == 2 and len(spread.machines) == 2:
-        warning["message"] = texts.machines_needed(sorted(spread.margin().needed), machines=2)
-        # The two disks of a mirror can be in different zones, and then count as two machines. Their warning has the
-        # field "case", which marks a message about comparing data. The new message is not about that.
-        warning.pop("case", None)
-        if disk_count == 2:  # a third disk is needed anyway, and helps most in a third machine
-            warning.update(advice(add_machine(snapshot)))
-    return warning
+    if copies != 2 or len(spread.machines) != 2:
+        return warning
+    # With two disks a third is needed anyway, and helps most in a third machine.
+    plan = advice(add_machine(snapshot)) if disk_count == 2 else warning.advice
+    return TwoCopiesOnTwoMachines(sorted(spread.margin().needed), plan=plan)
 
 
-def _no_disk_may_fail(snapshot: Snapshot, copies: int, disk_count: int) -> Reason:
+def _no_disk_may_fail(snapshot: Snapshot, copies: int, disk_count: int) -> Fault:
     """The warning that no disk may fail, because there are only one or two `copies`."""
     # A disk of a mirror reports whether it could go on alone yet: True or False. Any other disk reports None.
     is_mirror = snapshot.info(snapshot.me).get("mirrors") is not None
     if copies == 2 and is_mirror:
         # `tolerance_warnings` has ruled out a mirror that is ready, so the disks are still comparing their data.
-        return texts.mirror_comparing()
-    if copies == 1:
-        warning = texts.one_copy(disk_count)
-    else:
-        warning = texts.two_copies(disk_count, has_fragments=snapshot.has_fragments)
+        return MirrorComparing()
+    warning = OneCopy(disk_count) if copies == 1 else TwoCopies(disk_count, snapshot.has_fragments)
     if lack_of_space := copies_waiting_warning(snapshot.epoch, snapshot):
         # The usual remedy is to keep more copies, but they did not fit. So use the remedy for the lack of space.
-        return lack_of_space[0] | {"code": warning["code"], "message": warning["message"]}
+        warning.plan = lack_of_space[0].advice
     return warning
 
 
-def copies_waiting_warning(epoch: Epoch, snapshot: Snapshot | None = None) -> list[Reason]:
+def copies_waiting_warning(epoch: Epoch, snapshot: Snapshot | None = None) -> list[Fault]:
     """Return a warning if the ring `epoch` keeps fewer copies than the operator wants, for lack of space.
 
     Suppose that a cluster should have three copies, but starts with one disk. Whenever a disk joins, the ring adds a
@@ -102,7 +104,7 @@ def copies_waiting_warning(epoch: Epoch, snapshot: Snapshot | None = None) -> li
     steps = None  # for a general remedy, which names no disk
     if snapshot is not None and _knows_disk_usage(snapshot):
         steps = steps_for_room(snapshot)
-    return [texts.copies_waiting(kept_copies, possible_copies, steps)]
+    return [CopiesWaiting(kept_copies, possible_copies, steps)]
 
 
 def _knows_disk_usage(snapshot: Snapshot) -> bool:

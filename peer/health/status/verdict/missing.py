@@ -7,12 +7,14 @@ without a majority. Then there is one plan for all outages, in which the steps t
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from peer.base.reports.node_status import DISK_CODES
-from peer.base.reports.records import Reason
 from peer.base.reports.steps import Step
 from peer.base.words import with_verb
 from peer.health.status.distances import are_far
 from peer.health.status.faults.advice import advice, step, with_alternative
+from peer.health.status.faults.fault import Fault
 from peer.health.status.members import Snapshot
 from peer.health.status.verdict import last_resort
 from peer.health.status.verdict.outages import Outage, find_outages, step_to_check_network
@@ -28,27 +30,34 @@ UNREACHABLE_DATA_CODES = frozenset(
 )
 
 
-def add_steps_for_missing_members(snapshot: Snapshot, reasons: list[Reason]) -> None:
-    """Change the `reasons` in place. A reason that gets no steps keeps the remedy that it has."""
+def are_all_removable(reasons: Iterable[Fault]) -> bool:
+    """Whether the cluster can go on without each peer or machine that is down."""
+    return all(
+        reason.is_removable for reason in reasons if reason.code in {*MISSING_MEMBER_CODES, "rolled_back"}
+    )
+
+
+def add_steps_for_missing_members(snapshot: Snapshot, reasons: list[Fault]) -> None:
+    """Change the `reasons` in place. A reason that gets no steps keeps the advice that it has."""
     outages = find_outages(snapshot)
     are_disks_known = bool(snapshot.disks.of_member)  # only machines that run `atoll serve` report them
     if not (outages and are_disks_known) and not snapshot.stranded:
         return
-    codes = {reason["code"] for reason in reasons}
+    codes = {reason.code for reason in reasons}
     if snapshot.outdated and codes & UNREACHABLE_DATA_CODES:
         return  # their upgrade comes first, and may bring all data back
     common_plan = _plan_to_regain_data(snapshot, outages, codes) if codes & UNREACHABLE_DATA_CODES else []
     outage_of_peer = {member.name: outage for outage in outages for member in outage.members}
     for reason in reasons:
         outage = None
-        if reason["code"] in MISSING_MEMBER_CODES:
-            outage = outage_of_peer.get(reason.get("node", ""))
-        waits_in_vain = reason["code"] == "rolled_back" and snapshot.stranded
-        if common_plan and (outage or waits_in_vain or reason["code"] in UNREACHABLE_DATA_CODES):
-            reason.update(advice(*common_plan))
-            reason.pop("removable", None)  # clients must not offer to remove a member whose data is needed
+        if reason.code in MISSING_MEMBER_CODES:
+            outage = outage_of_peer.get(reason.node)
+        waits_in_vain = reason.code == "rolled_back" and snapshot.stranded
+        if common_plan and (outage or waits_in_vain or reason.code in UNREACHABLE_DATA_CODES):
+            reason.plan = advice(*common_plan)
+            reason.is_removable = False  # clients must not offer to remove a member whose data is needed
         elif outage and (steps := outage.steps_to_repair_or_replace()):
-            reason.update(advice(*steps))
+            reason.plan = advice(*steps)
 
 
 def _plan_to_regain_data(snapshot: Snapshot, outages: list[Outage], codes: set[str]) -> list[Step]:

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import errno
-import os
 from shlex import join
 
+from atoll.base.uncoded import NO_ROOM
 from peer.base.reports.steps import Step
 from peer.health.status.capacity.database_disks import database_disks
 from peer.health.status.disks import FORMER_DISK_REMARK
@@ -14,9 +13,6 @@ from peer.health.status.faults.advice import step, with_alternative
 from peer.health.status.members import Snapshot
 from peer.health.status.verdict.peer_remedies import absent, machine_argument, removable
 from ring.members import Member
-
-_NO_ROOM = (os.strerror(errno.ENOSPC), os.strerror(errno.EDQUOT), " is full")
-"""In the last words of a peer that could not start for lack of space. The third is about its database."""
 
 
 class Outage:
@@ -124,7 +120,7 @@ class Outage:
     def _steps_to_free_space(self) -> list[Step]:
         """The step for a disk that is too full for its peer to start; otherwise none."""
         disk = self._snapshot.disks.of_member[self._first.id] if self._is_listed_by_supervisor else None
-        if not disk or not any(words in disk["problem"] for words in _NO_ROOM):
+        if not disk or not NO_ROOM.search(disk["problem"]):
             return []
         how = "a few MiB outside Atoll, or inodes, or delete snapshots; it then restarts within a minute"
         # The peer cannot report, but its siblings know if the disk that they share for their databases is full.
@@ -152,5 +148,5 @@ def find_outages(snapshot: Snapshot) -> list[Outage]:
 
 
 def step_to_check_network(snapshot: Snapshot, machine: str) -> Step:
-    """Advise checking the machine's network; its internet line too, if the cluster spans distant sites."""
+    """Advise checking the machine's network; its internet connection too, if the cluster spans distant sites."""
     return step("check_line" if are_far(snapshot) else "connect", machine=machine)

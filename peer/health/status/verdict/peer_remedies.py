@@ -10,8 +10,8 @@ from peer.base.remedies import TWO_MACHINES
 from peer.base.reports.steps import Step
 from peer.health.status.faults.advice import GO_ALONG as GIVE_SAME_OPTIONS
 from peer.health.status.faults.advice import INVITATION, Advice, advice, step
-from peer.health.status.faults.texts import OLD_VERSION
-from peer.health.status.faults.texts import remedy as usual_remedy
+from peer.health.status.faults.codes import usual_remedy
+from peer.health.status.faults.peers import OldVersion
 from peer.health.status.members import Snapshot
 from peer.health.status.tolerance.coding import add_disks_step
 from ring.changes import too_few_for
@@ -131,7 +131,7 @@ def remedy_for_lost_majority(snapshot: Snapshot) -> str:
     verb = "Bring back" if snapshot.by_machine else "Start"
     if outdated := {member.id for member in snapshot.outdated}:
         # They run and have their data, so nothing may be given up before they are upgraded.
-        upgrade = usual_remedy(OLD_VERSION.name, snapshot.display_names(outdated))
+        upgrade = usual_remedy(OldVersion.code, snapshot.display_names(outdated))
         down = missing - outdated
         return f"{upgrade} {verb} {snapshot.describe(down)}." if down else upgrade
     see_manual = 'see "A lost majority" in docs/troubleshoot.md.'
@@ -176,7 +176,7 @@ def remedy_to_continue_alone(machine: str, path: str, lost: str, *, service: boo
     recover = step(
         "recover", machine=machine, command=command, otherwise="it is lost for good", service=service
     )
-    return advice(recover)["remedy"]
+    return advice(recover).remedy
 
 
 def machine_argument(snapshot: Snapshot, machine: str) -> str:

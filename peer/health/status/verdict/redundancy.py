@@ -20,7 +20,7 @@ from peer.base.reports import records
 from peer.base.reports.node_status import full_database_disk
 from peer.base.reports.report import WorkerReport
 from peer.base.words import counted, listed, names
-from peer.health.status.faults.texts import rough_duration, share_text
+from peer.health.status.estimates import rough_duration, share_text
 from peer.health.status.members import Snapshot
 from peer.health.status.placement.ringview import RingView
 from peer.health.status.reasons import read_only

@@ -12,9 +12,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal
 
 from peer.base.buffers import BufferStats
-from peer.base.reports.records import Reason
-from peer.base.reports.report import Fault, Report, ServiceReport
-from peer.health.status.faults import texts
+from peer.base.reports.report import Report, ServiceReport, SoftwareFailure
+from peer.health.status.faults.fault import Fault
+from peer.health.status.faults.peers import RequestsFail, RequestsHang, RequestsRefused
 from peer.health.status.reasons import Reported
 
 REPEATS = 3
@@ -104,26 +104,26 @@ class ServiceMonitor:
         }
 
 
-def failing_requests(reports: Iterable[Reported]) -> list[Reason]:
+def failing_requests(reports: Iterable[Reported]) -> list[Fault]:
     by_name = {name: report for name, report, _ in reports}
     refused = sorted({operation for report in by_name.values() for operation in _listed(report, "refused")})
     return [reason for name, report in by_name.items() if (reason := _blame(name, report, refused))]
 
 
-def _blame(peer: str, report: Report, refused: Sequence[str]) -> Reason | None:
+def _blame(peer: str, report: Report, refused: Sequence[str]) -> Fault | None:
     """The reason against `peer`, if it makes requests fail. `refused` are the operations to which any peer keeps
     answering 503."""
     exception = _recurring_exception(report)
     stuck_pools = _listed(report, "stuck")
     troubled_pools = sorted({*stuck_pools, *_listed(report, "short")})
     if failed := _listed(report, "failed"):
-        return texts.requests_fail(peer, failed, exception)
+        return RequestsFail(peer, failed, exception)
     if CLIENT_POOL in stuck_pools or UPLOAD_POOL in stuck_pools:
-        return texts.requests_hang(peer)
+        return RequestsHang(peer)
     # Most causes of 503s, such as dead peers, have rules of their own. Here only a peer with failing software or buffers
     # is blamed, even if another peer gave the answers.
     if refused and (troubled_pools or exception):
-        return texts.requests_refused(peer, refused, troubled_pools, exception)
+        return RequestsRefused(peer, refused, troubled_pools, exception)
     return None
 
 
@@ -131,7 +131,7 @@ def _listed(report: Report, key: Literal["failed", "refused", "stuck", "short"])
     return list(report.get("service", {}).get(key, ()))
 
 
-def _recurring_exception(report: Report) -> Fault | None:
+def _recurring_exception(report: Report) -> SoftwareFailure | None:
     """The latest exception in the peer's software that has recurred, and has not stopped."""
     exceptions = report.get("failing") or ()
     return next(

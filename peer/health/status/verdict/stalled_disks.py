@@ -10,30 +10,29 @@ up.
 
 from __future__ import annotations
 
-from peer.base.reports.records import Reason
 from peer.base.reports.report import Report
 from peer.base.reports.steps import Step
 from peer.health.status.disks import UNPLUG_REMARK
-from peer.health.status.faults import texts
 from peer.health.status.faults.advice import advice, step
+from peer.health.status.faults.disks import DiskReadOnly, DiskSlow, ServedDisk
+from peer.health.status.faults.fault import Fault
+from peer.health.status.faults.repair import Move
 from peer.health.status.members import Snapshot
 from peer.health.status.reasons import read_only
 from ring.eviction import lost_majorities, waits_for
 from ring.members import Member
 
-RING_CHANGE_CODES = frozenset({"ring_changing", "leaving", "chunks_moving", "fragments_moving"})
 
-
-def advise(snapshot: Snapshot, faults: list[Reason]) -> None:
+def advise(snapshot: Snapshot, faults: list[Fault]) -> None:
     """Change the `faults` in place."""
     served = {member.name: member for member in snapshot.living if member.id in snapshot.disks.served}
     for fault in faults:
-        code, member = fault["code"], served.get(fault.get("node", ""))
-        if code in RING_CHANGE_CODES and (blockers := _blockers(snapshot)):
-            fault["message"] += texts.blocked_by(snapshot.describe(blockers))
-        elif member and code == "disk_read_only":
+        member = served.get(fault.node)
+        if isinstance(fault, Move) and (blockers := _blockers(snapshot)):
+            fault.blockers = snapshot.describe(blockers)
+        elif member and isinstance(fault, DiskReadOnly):
             _advise_read_only(snapshot, member, fault)
-        elif member and code == "disk_slow" and member.id in snapshot.hanging:
+        elif member and isinstance(fault, DiskSlow) and fault.hangs:
             _advise_hanging(snapshot, member, fault)
 
 
@@ -52,11 +51,10 @@ def _blockers(snapshot: Snapshot) -> set[str]:
     return stalled
 
 
-def _advise_hanging(snapshot: Snapshot, member: Member, fault: Reason) -> None:
+def _advise_hanging(snapshot: Snapshot, member: Member, fault: DiskSlow) -> None:
     report, disk = snapshot.info(member.id), snapshot.disks.of_member[member.id]
     machine, path = member.zone, disk["path"]
-    slow = report["condition"]["slow"]
-    if slow and slow.get("disk") == "rows/":  # the separate disk of the database
+    if fault.slow and fault.slow.get("disk") == "rows/":  # the separate disk of the database
         return
     if _may_stop_by_itself(report):
         first_step = _wait_for_release(machine, path)
@@ -64,11 +62,11 @@ def _advise_hanging(snapshot: Snapshot, member: Member, fault: Reason) -> None:
         # A file system also hangs while a backup tool freezes it, and needs no repair then.
         caveats = f"not if it is only frozen for a snapshot; {UNPLUG_REMARK}"
         first_step = step("revive", machine=machine, path=path, purpose=caveats)
-    fault.update(texts.served_disk_hangs(machine, path, disk.get("hardware", "")))
-    fault.update(advice(first_step))
+    fault.disk = ServedDisk(machine, path, disk.get("hardware", ""))
+    fault.plan = advice(first_step)
 
 
-def _advise_read_only(snapshot: Snapshot, member: Member, fault: Reason) -> None:
+def _advise_read_only(snapshot: Snapshot, member: Member, fault: DiskReadOnly) -> None:
     report, disk = snapshot.info(member.id), snapshot.disks.of_member[member.id]
     cause, machine, path = read_only(report), member.zone, disk["path"]
     is_report_current = member.id not in snapshot.silent
@@ -84,8 +82,8 @@ def _advise_read_only(snapshot: Snapshot, member: Member, fault: Reason) -> None
         steps = [_wait_for_release(machine, path)]
     else:
         steps = [step("revive", machine=machine, path=path), replace | {"otherwise": "it stays read-only"}]
-    fault.update(texts.served_disk_read_only(machine, path, disk.get("hardware", ""), cause))
-    fault.update(advice(*steps))
+    fault.disk, fault.cause = ServedDisk(machine, path, disk.get("hardware", "")), cause
+    fault.plan = advice(*steps)
 
 
 def _may_stop_by_itself(report: Report) -> bool:

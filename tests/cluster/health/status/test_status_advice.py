@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from peer.health.status.faults.texts import REMEDIES
+from peer.health.status.faults.codes import REMEDIES
 from tests.support.api.webhook_world import Hook
 from tests.support.cli.advised import BODY, HEALS_S, Operator
 from tests.support.cluster.machine_world import MachineWorld

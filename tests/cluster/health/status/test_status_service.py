@@ -61,7 +61,7 @@ def test_a_pool_is_stuck_only_while_no_buffer_comes_back() -> None:
 
 
 def blamed(**infos: dict[str, Any]) -> list[str]:
-    return [one["node"] for one in failing_requests((name, info, ()) for name, info in infos.items())]
+    return [one.node for one in failing_requests((name, info, ()) for name, info in infos.items())]
 
 
 def test_refusals_count_only_while_software_or_buffers_fail_at_some_peer() -> None:

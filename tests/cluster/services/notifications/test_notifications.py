@@ -436,7 +436,7 @@ def test_waiting_events_are_dropped_if_too_many_too_old_or_without_a_target(
         await until(lambda: not any(one.queue() for one in it.senders))
         reports = [("peer", {"wall_us": 0, "notifications": one.info()}, ()) for one in it.senders]
         (warning,) = warnings_of(reports)
-        assert "hooks has missed 12 events" in warning["message"], (
+        assert "hooks has missed 12 events" in warning.message, (
             "whoever deletes a target is asked about its events"
         )
         await until(lambda: not any(one.info() for one in it.senders), 400.0)

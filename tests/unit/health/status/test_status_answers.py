@@ -9,9 +9,10 @@ import pytest
 
 from peer.base.remedies import BY_ITSELF, PAUSED
 from peer.base.words import names
-from peer.health.status.faults.texts import ADDRESS_PREFIX, REMEDIES, remedy
-from peer.health.status.reasons import hanging, warnings_of
-from peer.health.status.summary.build import as_drill, summarize, with_summary
+from peer.health.status.faults.codes import REMEDIES, usual_remedy
+from peer.health.status.reasons import warnings_of
+from tests.support.status.machines import Machines
+from tests.support.status.sent import as_sent
 from tools.cli.cluster import checkup
 
 WHOLE = "Every object has its 3 copies."
@@ -32,6 +33,10 @@ def cluster(
         "tolerates": 0 if reasons else 1, "partitions": {"total": 4096, "unavailable": 0}, "redundancy": redundancy,
         "nodes": list(nodes) or [node(1), node(2), node(3)],
     } | changes  # fmt: skip
+
+
+def summarize(told: dict[str, Any]) -> Any:
+    return as_sent(told)["summary"]
 
 
 def short(told: dict[str, Any]) -> tuple[str, ...]:
@@ -57,38 +62,24 @@ def test_with_one_peer_down_the_answers_name_the_peer_to_start() -> None:
 
 
 @pytest.mark.parametrize(
-    ("nodes", "work"),
+    ("peers", "full", "dead", "work"),
     [
-        ((node(1, "alive", "full"), node(2), node(3)), "Yes"),
-        ((node(1, "alive", "full"), node(2, "dead"), node(3)), "Read only"),
-        ((node(1, "alive", "full"), node(2, "alive", "read-only"), node(3)), "Read only"),
-        ((node(1, "alive", "slow"), node(2, "alive", "slow"), node(3)), "Yes"),
+        (3, {"m1-1"}, set(), "Yes"),
+        (3, {"m1-1"}, {"m1-2"}, "Read only"),
+        (3, {"m1-1", "m1-2"}, set(), "Read only"),
+        (2, {"m1-1"}, set(), "Read only"),
+        (1, {"m1-1"}, set(), "Read only"),
     ],
 )
 def test_the_answer_is_only_read_if_a_majority_of_owners_takes_no_writes(
-    nodes: tuple[dict[str, Any], ...], work: str
+    peers: int, full: set[str], dead: set[str], work: str
 ) -> None:
-    """Goal: if two of three owners accept no writes, the answer is that users can only read."""
-    told = summarize(cluster(*nodes, codes=(("disk_full", "peer-1"),)))
+    """Goal: a majority of one or two owners is all of them, so one full disk stops writes."""
+    world = Machines(peers, served=False)
+    world.full, world.dead = full, dead
+    told = world.told()["summary"]
     assert told["answers"][0]["answer"] == work
     assert (told["title"] == "Storage is read-only") == (work != "Yes")
-
-
-@pytest.mark.parametrize(
-    ("nodes", "work"),
-    [
-        ((node(1, "alive", "full"),), "Read only"),
-        ((node(1, "alive", "read-only"), node(2)), "Read only"),
-        ((node(1, "alive", "full"), node(2), node(3) | {"ring": "drained"}), "Read only"),
-        ((node(1), node(2, "alive", "full") | {"ring": "drained"}), "Yes"),
-    ],
-)
-def test_with_one_or_two_owners_one_full_disk_stops_writes(
-    nodes: tuple[dict[str, Any], ...], work: str
-) -> None:
-    """Goal: a majority of one or two owners is all of them, so one full disk stops writes. A drained peer is no owner."""
-    told = summarize(cluster(*nodes, codes=(("too_few_peers", ""),)))
-    assert told["answers"][0]["answer"] == work
 
 
 def test_a_full_disk_counts_as_a_failed_peer_for_writes() -> None:
@@ -106,16 +97,14 @@ def test_a_full_disk_counts_as_a_failed_peer_for_writes() -> None:
 
 def test_the_answers_leave_out_the_address_of_a_dead_peer() -> None:
     """Goal: the short answer leaves out the address at which a missing peer is called."""
-    reason = {
-        "code": "peer_down",
-        "node": "peer-2",
-        "message": f"peer-2 is dead (9 s){ADDRESS_PREFIX} 10.0.0.2:7402",
-    }
-    for out in (0, 1):
-        partitions = {"total": 4096, "unavailable": out}
-        nodes = (node(1), node(2, "dead"), node(3))
-        told = summarize(cluster(*nodes, reasons=[reason], partitions=partitions, verdict="degraded"))
-        assert told["todo"]["why"] == "peer-2 is dead (9 s)" and "10.0.0.2" not in str(told)
+    for dead in ({"m2-1"}, {"m2-1", "m3-1"}):
+        world = Machines(1, 1, 1)
+        world.dead = dead
+        world.more["m1-1"] = {"called_at": {world.member("m2-1").id: ("10.0.0.2", 7402)}}
+        told = world.told()
+        assert "m2 is dead; its last known address is 10.0.0.2:7402" in str(told["reasons"])
+        (remedy,) = told["summary"]["remedies"]
+        assert set(remedy["nodes"]) == dead and "10.0.0.2" not in str(told["summary"])
 
 
 def test_without_a_majority_storage_is_offline_and_that_remedy_comes_first() -> None:
@@ -151,7 +140,7 @@ def test_catching_up_and_too_few_peers_have_their_own_answers() -> None:
     told = summarize(cluster(codes=(("catching_up", "peer-2"),), redundancy=lacking))
     assert short(told) == ("Working, while copies are being made", "Yes", "No", "Not now", "In 15 min")
     assert told["answers"][1]["because"] == "about 29 % of the files have a copy missing, but can be read"
-    assert told["todo"] is None, "it heals by itself"
+    assert [one["code"] for one in told["remedies"]] == ["no_failures_tolerated"], "it heals by itself"
     few = summarize(cluster(node(1), codes=(("too_few_peers", "peer-1"),)))
     assert short(few) == ("Working, with too few peers", "Yes", "No", "No", "Not yet")
 
@@ -167,10 +156,10 @@ def test_the_limit_is_named_while_it_slows_the_repair(left_s: float | None) -> N
 def test_each_remedy_is_a_complete_sentence_for_any_number_of_peers() -> None:
     """Goal: each remedy is a complete sentence for no, one or several peers. A condition that heals by itself has none."""
     assert names(["a", "b", "c", "d", "e", "f"]) == "a, b, c and 3 others"
-    assert remedy("catching_up", ["a"]) == ""
+    assert usual_remedy("catching_up", ["a"]) == ""
     for code in REMEDIES:
         for peers in ((), ("peer-1",), ("peer-1", "peer-2")):
-            assert "{" not in remedy(code, peers) and remedy(code, peers).endswith(".")
+            assert "{" not in usual_remedy(code, peers) and usual_remedy(code, peers).endswith(".")
 
 
 def test_a_peer_that_was_never_heard_of_may_be_starting() -> None:
@@ -204,48 +193,25 @@ def test_only_peers_that_are_down_are_to_be_started(state: str, replicas: int, w
         ((), True, [PAUSED]),
         (("catching_up",), False, [BY_ITSELF]),
         (("catching_up",), True, [PAUSED]),
-        (("catching_up", "disk_full"), False, [remedy("disk_full", ["peer-2"])]),
-        (("disk_full",), True, [remedy("disk_full", ["peer-2"]), PAUSED]),
+        (("catching_up", "disk_full"), False, [usual_remedy("disk_full", ["peer-2"])]),
+        (("disk_full",), True, [usual_remedy("disk_full", ["peer-2"]), PAUSED]),
     ],
 )
 def test_it_heals_by_itself_only_if_no_reason_has_a_remedy_and_nothing_is_paused(
     codes: tuple[str, ...], paused: bool, advice: list[str]
 ) -> None:
     facts = cluster(codes=tuple((code, "peer-2") for code in codes), tolerates=1)
-    assert with_summary(facts, paused=paused)["summary"]["advice"] == advice
+    assert as_sent(facts, paused=paused)["summary"]["advice"] == advice
 
 
 @pytest.mark.parametrize(("paused", "advice"), [(False, BY_ITSELF), (True, PAUSED)])
 def test_doctor_advises_to_wait_only_while_repair_runs(paused: bool, advice: str) -> None:
     facts = cluster(codes=(("hints_dropped", "peer-2"),), tolerates=1)
     with patch.multiple(checkup.text, ring=lambda _: "", verdict=lambda _: ""):
-        _, finding = checkup.health(with_summary(facts, paused=paused))
-        drill = as_drill(with_summary(facts, paused=True), ["hints", "scrub"])
+        _, finding = checkup.health(as_sent(facts, paused=paused))
+        drill = as_sent(facts, is_drill=True, paused_workers=["hints", "scrub"])
         assert f"{PAUSED} hints; atoll repair resume scrub" in [one.remedy for one in checkup.health(drill)]
     assert finding.remedy == advice
-
-
-def test_the_answer_of_an_older_peer_gets_the_judgements_that_it_lacks() -> None:
-    old = cluster(node(1), node(2, "dead"), node(3), codes=(("peer_down", "peer-2"),))
-    told = with_summary(old)
-    assert [one["code"] for one in told["warnings"]] == ["no_failures_tolerated"] and old["warnings"] == []
-    assert [one["standing"]["down"] for one in told["nodes"]] == [False, True, False]
-    assert told["summary"]["title"] == "Working, with one peer down"
-    assert told["summary"]["tolerance"] == "tolerates no further failure now"
-    assert with_summary(told) == told
-
-
-def test_what_a_peer_has_judged_is_not_judged_again() -> None:
-    sent = {"title": "Its own", "remedies": [{"code": "new", "remedy": "Do this."}], "further": 1}
-    told = with_summary(cluster(summary=sent))["summary"]
-    assert told.items() >= sent.items() and told["advice"] == ["Do this."]
-    assert told["tolerance"] == "tolerates 1 failure now"
-
-
-def test_an_unknown_tolerance_is_not_taken_for_one() -> None:
-    told = with_summary(cluster(tolerates=None))
-    assert told["summary"]["tolerance"] == "how many failures it tolerates is not known"
-    assert (told["summary"]["answers"][2]["answer"], told["warnings"]) == ("Not known", [])
 
 
 @pytest.mark.parametrize("silent_s", [0, 16])
@@ -258,7 +224,7 @@ def test_no_healing_is_promised_while_a_disk_hangs(silent_s: int) -> None:
     facts = cluster(
         *nodes, codes=(("catching_up", "peer-3"),), redundancy=lacking, warnings=warnings, tolerates=1
     )
-    told = with_summary(facts, hanging=hanging([("peer-3", slow, ())]))["summary"]
+    told = as_sent(facts)["summary"]
     check = "Check the disk of /mnt/disk3 on m, and what else uses it."
     assert (told["title"], told["answers"][3]["answer"], told["advice"]) == (
         ("Working, but /mnt/disk3 on m is hanging", "Not yet", [check])

@@ -9,7 +9,7 @@ import pytest
 
 from peer.health.alerts.faults import current_faults
 from peer.health.status.backups import CAUSES, BackupHealth, evaluate_backups
-from peer.health.status.faults.texts import REMEDIES
+from peer.health.status.faults.codes import REMEDIES
 from peer.objects.encryption.masters import missing_master
 from peer.services.backup.instance import cause_of
 from peer.services.backup.target.store import Cause
@@ -58,7 +58,7 @@ IN_GAP = {"complete_us": NOW - 960 * S, "comparing": GAP}
 def test_states_and_warnings(changed: dict[str, Any], state: str, warned: list[str]) -> None:
     """Goal: only a whole, recent backup is called complete; each warning has a remedy; viewers learn no names."""
     health = BackupHealth(report(**changed), NOW)
-    summary, warnings = health.summary(), health.warnings()
+    summary, warnings = health.summary(), [one.to_record() for one in health.warnings()]
     assert (summary["state"], [one["code"] for one in warnings]) == (
         state,
         [f"backup_{one}" for one in warned],
@@ -95,7 +95,7 @@ def test_a_folder_without_a_writer_names_its_machine(machines: list[str], todo: 
     (warning,) = BackupHealth(
         report(machine="nas", leads=False, complete_us=NOW - 90 * S), NOW, machines
     ).warnings()
-    assert "the machine nas" in warning["message"] and todo in warning["remedy"]
+    assert "the machine nas" in warning.message and todo in warning.advice.remedy
 
 
 def test_every_cause_of_a_target_has_its_words() -> None:
@@ -119,10 +119,10 @@ def test_the_leader_counts_and_of_two_the_one_that_claims_less() -> None:
 def test_steps_mend_the_disk_of_a_folder_before_they_give_it_up(cause: str, do: str) -> None:
     failing = FAILS | {"cause": cause, "failing_since_us": NOW - 60 * S}
     (warning,) = BackupHealth(report(machine="nas", **failing), NOW).warnings()
-    assert warning["steps"][0].items() >= {"do": do, "backup": "offsite", "machine": "nas"}.items()
-    assert [step["do"] for step in warning["steps"][1:]] == ["add_backup"]
-    assert ("delete nothing in the backup's folder" in warning["remedy"]) == (cause == "full")
-    assert "steps" not in BackupHealth(report(**failing), NOW).warnings()[0], "a store has no disk"
+    assert warning.steps[0].items() >= {"do": do, "backup": "offsite", "machine": "nas"}.items()
+    assert [step["do"] for step in warning.steps[1:]] == ["add_backup"]
+    assert ("delete nothing in the backup's folder" in warning.advice.remedy) == (cause == "full")
+    assert not BackupHealth(report(**failing), NOW).warnings()[0].steps, "a store has no disk"
 
 
 def folder(name: str, buckets: tuple[str, ...] = (), **changed: Any) -> Any:
@@ -167,7 +167,7 @@ def unmounted(days: float = 1, **changed: Any) -> Any:
 def test_a_disk_that_is_rotated_out_is_no_warning(absent: Any, other: Any, warned: list[str]) -> None:
     """Goal: for 14 days, and only while another folder is up to date with the same buckets. Its state stays."""
     health, _ = evaluate_backups([{"backups": [absent, other], "wall_us": NOW}])
-    assert [one["code"] for one in health.alert_warnings()] == [f"backup_{one}" for one in warned]
+    assert [one.code for one in health.alert_warnings()] == [f"backup_{one}" for one in warned]
     assert (health.summary()["state"], health.summary()["away"]) == ("failing", not warned)
 
 
@@ -195,12 +195,12 @@ def test_an_empty_replacement_gets_commands_with_its_path_and_settings(by_setup:
     machine = {"name": "nas", "host_name": "nas", "service": by_setup}
     info = {"backups": [unmounted(buckets=("secret",))], "wall_us": NOW, "machine": machine}
     ((warning,),) = (one.warnings() for one in evaluate_backups([info]))
-    assert re.findall("`([^`]+)`", warning["remedy"]) == [
+    assert re.findall("`([^`]+)`", warning.advice.remedy) == [
         *["sudo atoll setup --from KIT --backup '/mnt/my a'"] * by_setup,
         "atoll backup remove a",
         "atoll backup add a --to 'nas:/mnt/my a' --encrypt-to age1x --keep 90d BUCKET...",
     ]
-    assert warning["remedy"].startswith("Mount the disk") and "secret" not in str(warning)
+    assert warning.advice.remedy.startswith("Mount the disk") and "secret" not in str(warning)
 
 
 @pytest.mark.parametrize(
@@ -226,9 +226,9 @@ def test_a_folder_is_looked_for_where_the_data_disks_of_its_machine_are(
     ]
     ((warning,),) = (one.warnings() for one in evaluate_backups(iter(infos)))
     host = next(iter(names_by_host))
-    assert (f"the data disks of nas are in {host}" in warning["message"]) == (host != "nas")
-    assert warning["remedy"].startswith(f"Mount the disk of the backup a on {host}.")
-    assert re.findall(r"--to '(\w+):", warning["remedy"]) == writers
+    assert (f"the data disks of nas are in {host}" in warning.message) == (host != "nas")
+    assert warning.advice.remedy.startswith(f"Mount the disk of the backup a on {host}.")
+    assert re.findall(r"--to '(\w+):", warning.advice.remedy) == writers
 
 
 @pytest.mark.parametrize("closed", [0, 2])
@@ -265,8 +265,9 @@ def test_a_missing_backup_or_alert_is_a_note_and_no_fault() -> None:
     status = cluster.told()
     assert [note["code"] for note in status["notes"]] == ["no_backup", "no_alert"] and not status["warnings"]
     assert [finding.state for finding in checkup.health(status)] == ["ok"] * 3
+    stance = {"told": (0, (), 0), "failures": 0}
     cluster.more["m1-1"] = {
-        "alerts": {"id": {"told": (0, (), 0), "failures": 0}},
+        "alerts": {"id": stance | {"later": stance}},
         "backups": [report()],
         "wall_us": NOW,
     }
@@ -279,7 +280,7 @@ def test_a_missing_backup_or_alert_is_a_note_and_no_fault() -> None:
 
 def test_a_held_backup_without_its_machine_is_replaced_and_not_confirmed() -> None:
     failing, held = BackupHealth(report(machine="gone", held=True), NOW, ["nas"]).warnings()
-    assert failing["steps"] == held["steps"] and "restore from them" in held["remedy"]
+    assert failing.steps == held.steps and "restore from them" in held.advice.remedy
 
 
 @pytest.mark.parametrize(("keep_s", "is_named"), [(101, True), (99, False)])

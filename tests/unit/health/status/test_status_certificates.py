@@ -33,4 +33,4 @@ def test_clients_still_come_by_a_name(name, refused):
         "problem": "",
     }
     (warning,) = warnings_of([("nas-1", {"tls": tls}, ())])
-    assert "10.0.0.3" in warning["message"] and ("refused" in warning) == refused
+    assert "10.0.0.3" in warning.message and ("refused" in warning.to_record()) == refused

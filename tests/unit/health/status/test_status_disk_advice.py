@@ -77,7 +77,7 @@ def test_a_successor_that_leaves_too_few_disks_is_told_to_add_one() -> None:
 @pytest.mark.parametrize("action", get_args(Action))
 def test_no_step_tells_a_service_to_use_serve_or_peer(action: Action) -> None:
     one = step(action, machine="m1", path="/mnt/disk1", command="atoll status", purpose="look")
-    remedy = advice(*for_services([one], {"m1"}))["remedy"]
+    remedy = advice(*for_services([one], {"m1"})).remedy
     assert "atoll serve" not in remedy and "atoll peer" not in remedy
     assert for_services([one], {"m2"}) == [one]
 
@@ -100,7 +100,7 @@ def test_status_never_tells_a_service_to_use_serve_or_peer(counts: tuple[int, ..
 
 def test_a_new_disk_of_a_service_is_given_to_its_user() -> None:
     steps = [step("replace", machine="m1", path="/mnt/my disk"), step("replace", machine="m1", backup="usb")]
-    data, backup = (advice(one)["remedy"] for one in for_services(steps, {"m1"}))
+    data, backup = (advice(one).remedy for one in for_services(steps, {"m1"}))
     assert data.endswith("then run `sudo install -d -o atoll '/mnt/my disk'`.") and "install" not in backup
 
 

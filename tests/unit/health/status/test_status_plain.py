@@ -4,9 +4,10 @@ from dataclasses import replace
 
 from peer.health.alerts.message import compose_message
 from peer.health.status.faults.advice import advice
-from peer.health.status.summary.build import summarize
+from peer.health.status.faults.disks import DiskSlow
 from peer.health.status.verdict.peer_remedies import add_machine
 from tests.support.status.machines import Machines
+from tests.support.status.sent import as_sent
 
 
 def test_the_key_comes_before_a_full_disk_and_nothing_is_said_to_continue() -> None:
@@ -40,8 +41,8 @@ def test_the_headline_says_why_a_disk_is_not_used() -> None:
 
 def test_all_is_not_well_while_room_is_asked_for() -> None:
     status = Machines(3).told() | {"room": {"remedy": "Add a disk."}}
-    status["nodes"][0]["standing"]["space"] = "mind"
-    assert summarize(status)["title"] == "Working, but /mnt/disk1 on m1 is filling up"
+    status["nodes"][0] |= {"used_bytes": 90, "free_bytes": 10}
+    assert as_sent(status)["summary"]["title"] == "Working, but /mnt/disk1 on m1 is filling up"
 
 
 def test_a_mirror_waits_for_its_failed_disk_and_then_for_the_comparison() -> None:
@@ -62,13 +63,13 @@ def test_advice_and_answer_let_the_same_machine_stop() -> None:
 def test_a_hanging_disk_that_leaves_is_not_awaited() -> None:
     world = Machines(4)
     world.behind = {"m1-2"}
-    hangs = [{"code": "disk_slow", "node": "m1-4", "message": ""}]
-    summary = summarize(world.told() | {"leaving": ["m1-4"]}, hangs)
+    hangs = [DiskSlow("m1-4", {"operation": "fsync", "took_s": 16, "silent_s": 16})]
+    summary = as_sent(world.told() | {"leaving": ["m1-4"], "warnings": hangs})["summary"]
     assert summary["answers"][3]["because"] == "when /mnt/disk4 on m1 has left"
 
 
 def test_no_machine_is_told_to_join_loopback() -> None:
     world = Machines(1)
     world.epoch = replace(world.epoch, members=(replace(world.epoch.members[0], host="127.0.0.1"),))
-    remedy = advice(add_machine(world.view.snapshot()))["remedy"]
+    remedy = advice(add_machine(world.view.snapshot())).remedy
     assert remedy.startswith("First make m1 reachable") and "127.0.0.1" not in remedy

@@ -13,7 +13,6 @@ from typing import Any
 import pytest
 
 from peer.base.reports.cluster_status import is_only_moving
-from peer.health.status.summary.facts import is_starting
 from peer.health.status.summary.todo import STARTING
 from peer.health.status.timeline.health_journal import HealthJournal
 from peer.health.status.timeline.journal import Journal
@@ -22,6 +21,7 @@ from ring.changes import completed, drained, joined, joint_of, removed
 from ring.epoch import Epoch
 from ring.members import LEAVING
 from tests.support.status.machines import Machines
+from tests.support.status.sent import as_sent
 from tools.cli.cluster import text
 from tui.partitions.ranks import pending_in
 
@@ -170,7 +170,8 @@ def test_status_shows_a_start_without_a_majority_as_a_start_for_a_minute() -> No
         "Starting, and not yet available",
         [STARTING],
     )
-    assert not is_starting({**cluster, "peer": {"uptime_s": START_S}})
+    assert as_sent(cluster)["summary"]["advice"] == [STARTING]
+    assert STARTING not in as_sent(cluster | {"peer": {"uptime_s": START_S}})["summary"]["advice"]
     world.dead.add(world.unheard.pop())
     assert world.told()["summary"]["title"] == "Storage is offline"
 

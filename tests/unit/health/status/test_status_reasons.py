@@ -14,8 +14,8 @@ def test_a_damaged_database_is_a_reason() -> None:
         ("peer-3", {}, ()),
     ]
     (found,) = reasons.reasons_of(told)
-    assert (found["code"], found["node"]) == ("database_damaged", "peer-2")
-    assert "page 7 of it is damaged" in found["message"] and "under a new id" in found["message"]
+    assert (found.code, found.node) == ("database_damaged", "peer-2")
+    assert "page 7 of it is damaged" in found.message and "under a new id" in found.message
 
 
 def test_a_target_that_refuses_for_long_is_a_warning() -> None:
@@ -31,8 +31,8 @@ def test_a_target_that_refuses_for_long_is_a_warning() -> None:
         }
 
     (found,) = reasons.warnings_of([("a", told(1000, 1200), ()), ("b", told(1600, 34), ()), ("c", {}, ())])
-    assert (found["code"], found["node"]) == ("target_refusing", "a")
-    assert found["message"] == (
+    assert (found.code, found.node) == ("target_refusing", "a")
+    assert found.message == (
         "the target hooks has accepted no notification since 1970-01-01T00:16:40Z (no); 1,234 events to send, the oldest of"
         " 1970-01-01T00:16:40Z"
     )
@@ -52,4 +52,4 @@ def test_a_warning_about_internal_errors_counts_their_other_locations() -> None:
     place = {"count": 1, "since_us": 0, "error": "KeyError", "at": "a.py:1"}
     for places, words in ((2, "at 1 other place;"), (3, "at 2 other places;")):
         (found,) = reasons.warnings_of([("peer-1", {"failing": [place] * places}, ())])
-        assert words in found["message"]
+        assert words in found.message

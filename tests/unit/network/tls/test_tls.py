@@ -209,7 +209,7 @@ def test_a_bad_replacement_certificate_is_reported_and_not_used(
     assert "another certificate" in shown.problem and shown.info()["fingerprint"] == before
     assert caplog.text.count("another certificate") == 1
     (warning,) = reasons.warnings_of([("peer-1", {"tls": shown.info()}, ())])
-    assert warning["code"] == "tls_certificate" and "another certificate" in warning["message"]
+    assert warning.code == "tls_certificate" and "another certificate" in warning.message
     (tmp_path / "key.pem").unlink()
     shown.reload(asked=True)
     assert "No such file" in shown.problem
@@ -247,7 +247,7 @@ def test_a_warning_is_given_before_and_after_a_certificate_expires(tmp_path: Pat
     shown = Certificates(Files(*paths), lambda: clock[0])
 
     def told() -> str:
-        return " ".join(one["message"] for one in reasons.warnings_of([("p", {"tls": shown.info()}, ())]))
+        return " ".join(one.message for one in reasons.warnings_of([("p", {"tls": shown.info()}, ())]))
 
     assert told() == ""
     clock[0] = at_s + 7 * DAY_S
@@ -265,7 +265,7 @@ def test_an_issuer_that_expires_before_its_certificate_is_warned_of(tmp_path: Pa
     files = Files(*put_pair(tmp_path, (certificate + authority.pem, key)))
     shown = Certificates(files, lambda: datetime.now(UTC).timestamp() + 390 * DAY_S)
     (warning,) = reasons.warnings_of([("p", {"tls": shown.info()}, ())])
-    assert "in 10.0 days" in warning["message"]
+    assert "in 10.0 days" in warning.message
 
 
 def test_an_issuer_that_expires_soon_does_not_make_a_new_certificate_short_lived(tmp_path: Path) -> None:

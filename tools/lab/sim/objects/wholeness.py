@@ -13,7 +13,7 @@ from typing import cast
 from peer.base.reports.report import Report
 from peer.health.status.members import Snapshot
 from peer.health.status.verdict.assessment import Partitions
-from peer.health.status.verdict.health import verdict
+from peer.health.status.verdict.health import diagnose
 from peer.health.status.verdict.redundancy import Redundancy
 from peer.network.membership.service import MemberView
 from peer.replication.chunks.rows import chunk_key, chunk_partition
@@ -104,8 +104,8 @@ def reasons_of_status(cluster: Cluster, stores: Mapping[str, Store]) -> list[str
     judge = _judge(cluster, up)
     if judge is None:
         return ["no member with the newest epoch serves"]
-    health = verdict(snapshot_of(judge, up, stores), Partitions(judge.owners_of), ())
-    return [reason["message"] for reason in health["reasons"] if reason["code"] != "too_few_peers"]
+    diagnosis = diagnose(snapshot_of(judge, up, stores), Partitions(judge.owners_of), ())
+    return [reason.message for reason in diagnosis.reasons if reason.code != "too_few_peers"]
 
 
 def _up(cluster: Cluster) -> dict[SimPeer, Replica]:
@@ -136,8 +136,8 @@ def _implies_that_a_machine_may_fail(snapshot: Snapshot, partitions: Partitions)
     """Whether status lists several machines, lets a disk fail, and does not warn that a machine is needed."""
     if not snapshot.by_machine or len(partitions.spread(snapshot.epoch).machines) < 2:
         return False
-    health = verdict(snapshot, partitions, ())
-    return health["tolerates"] > 0 and all(one["code"] != "no_machine_may_fail" for one in health["warnings"])
+    diagnosis = diagnose(snapshot, partitions, ())
+    return diagnosis.tolerates > 0 and all(one.code != "no_machine_may_fail" for one in diagnosis.warnings)
 
 
 def _report(store: Store, replica: Replica) -> Report:
