@@ -12,7 +12,7 @@ siblings    private connections between the peers of one machine
 link        one call connection
 peers       all call connections of this process, dialled on demand
 bulkclient  transfers of chunk bytes: the calling end, threads over blocking sockets
-lines       paces the transfers to far machines; no I/O
+wanlinks    paces the transfers to far machines; no I/O
 bulkserver  the receiving end, a thread for each connection
 bulksocket  one connection for bulk transfers, at either end
 exchange    one gossip exchange, at both ends

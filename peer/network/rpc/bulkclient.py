@@ -16,7 +16,7 @@ wakes the thread, and the thread reports the failure. Connections are kept for e
         does not occupy a buffer for ever.
     BULK-5  Reads do not queue behind writes: beyond the bounds of BULK-2, a read starts if fewer than SPARE_PER_MEMBER
         reads run with its peer. SPARE_THREADS are kept for that.
-    BULK-6  A large payload for a far member waits until the line to its machine has room (`lines`), and behind no
+    BULK-6  A large payload for a far member waits until the WAN link to its machine has room (`wanlinks`), and behind no
         transfer that has stalled, unless that is with the same member. At most FAR_READS reads run with a far member.
 """
 
@@ -41,11 +41,11 @@ from peer.base.tcpinfo import TcpInfo, tcp_info
 from peer.network.rpc import frames
 from peer.network.rpc.bulksocket import FRAGMENT_KINDS, LONGEST_S, BulkSocket, limit_io
 from peer.network.rpc.hello import Hello, Keys, dial
-from peer.network.rpc.lines import Line
 from peer.network.rpc.resolver import resolve_blocking
 from peer.network.rpc.siblings import Siblings
 from peer.network.rpc.sockets import hung_up, run_steps_blocking, tune, unreachable
 from peer.network.rpc.stats import Stats
+from peer.network.rpc.wanlinks import WanLink
 
 THREADS: Final = 12
 FRAGMENT_THREADS: Final = 32
@@ -77,8 +77,8 @@ class Job:
 
     __slots__ = (
         "cancelled", "connection", "deadline", "dialling", "done", "expired", "header",
-        "into", "is_far", "line", "moved", "moves_until", "payload", "request_id", "route", "silence_s", "started",
-        "unsent", "until",
+        "into", "is_far", "moved", "moves_until", "payload", "request_id", "route", "silence_s", "started",
+        "unsent", "until", "wan_link",
     )  # fmt: skip
 
     def __init__(
@@ -101,7 +101,7 @@ class Job:
         self.moves_until = 0.0  # it has stalled if nothing moves until then
         self.unsent = 0 if payload is None else len(payload)  # about so many bytes are not acknowledged yet
         self.is_far = False
-        self.line: Line | None = None  # if it is paced (BULK-6)
+        self.wan_link: WanLink | None = None  # if it is paced (BULK-6)
         self.dialling: socket.socket | None = None
         self.started = False  # set under the lock: the worker uses `payload` and `into`
         self.expired = False  # set under the lock: the loop has given the transfer up
@@ -126,8 +126,8 @@ class Job:
         self.moved, self.unsent = flow, max(0, self.unsent - max(0, sent))
         self.expect_bytes(now)
         self.extend(now)
-        if self.line is not None:
-            self.line.carried(max(0, sent), now)
+        if self.wan_link is not None:
+            self.wan_link.carried(max(0, sent), now)
         return True
 
     def expect_bytes(self, now: float) -> None:
@@ -203,7 +203,7 @@ class BulkClient:
         self._trimmed = 0.0
         self._checked = 0.0
         self._closing = False
-        self._lines: dict[str, Line] = {}  # by host
+        self._wan_links: dict[str, WanLink] = {}  # by host
         self.on_progress: list[Callable[[str], None]] = []
         self.is_far = is_far
 
@@ -231,7 +231,7 @@ class BulkClient:
         job = Job(route, header, payload, into, now, silence_s, done, CURRENT.get())
         job.is_far = self.is_far(member_id)
         if job.is_far and job.unsent > UNPACED_BYTES and (address := self._address_of(member_id)):
-            job.line = self._lines.setdefault(address[0], Line())
+            job.wan_link = self._wan_links.setdefault(address[0], WanLink())
         self.stats.bulk_calls += 1
         if job.is_fragment:
             self._most_threads = max(self._most_threads, FRAGMENT_THREADS)
@@ -269,7 +269,7 @@ class BulkClient:
         skipped: list[Job] = []
         while self._waiting:
             job, spare = self._waiting.popleft(), len(self._spare)
-            if job.is_far and not self._line_takes(job):
+            if job.is_far and not self._wan_link_takes(job):
                 skipped.append(job)
             elif job.route.active < self._per_member and len(self._running) - spare < self._most_threads:
                 self._start(job)
@@ -279,18 +279,20 @@ class BulkClient:
                 skipped.append(job)
         self._waiting.extendleft(reversed(skipped))
 
-    def _line_takes(self, job: Job) -> bool:
+    def _wan_link_takes(self, job: Job) -> bool:
         """BULK-6."""
-        if job.line is None:
+        if job.wan_link is None:
             return job.payload is not None or job.route.reads < FAR_READS
         now = self._loop.time()
         paced = [
-            one for one in self._running if one.line and (one.route is job.route or not one.has_stalled(now))
+            one
+            for one in self._running
+            if one.wan_link and (one.route is job.route or not one.has_stalled(now))
         ]
         if not job.is_fragment and sum(not one.is_fragment for one in paced) >= FAR_CHUNKS:
             return False
-        in_flight = sum(one.unsent for one in paced if one.line is job.line)
-        return job.line.has_room(in_flight, now)
+        in_flight = sum(one.unsent for one in paced if one.wan_link is job.wan_link)
+        return job.wan_link.has_room(in_flight, now)
 
     def _start(self, job: Job, *, spare: bool = False) -> None:
         """Give a transfer to a worker thread, with an idle connection if there is one. Fail it if the peer's address is
@@ -338,8 +340,8 @@ class BulkClient:
         self._spare.discard(job)
         now = self._loop.time()
         if connection is not None:
-            if job.line is not None:
-                job.line.carried(job.unsent, now)
+            if job.wan_link is not None:
+                job.wan_link.carried(job.unsent, now)
             self.stats.bulk_bytes_out += connection.sent
             self.stats.bulk_bytes_in += connection.received
             connection.sent = connection.received = 0
@@ -415,7 +417,7 @@ class BulkClient:
         if self._members:
             self._watch(IDLE_S / 4)
         else:
-            self._lines.clear()
+            self._wan_links.clear()
         if now - self._trimmed > IDLE_S / 4:
             self._trimmed = now
             self.seals.trim()
@@ -425,7 +427,7 @@ class BulkClient:
     def _has_moved(self, job: Job, now: float) -> bool:
         if job.started:
             return (connection := job.connection) is not None and job.has_moved(now, connection.flow())
-        with self._lock:  # a handshake over a full line takes seconds
+        with self._lock:  # a handshake over a congested link takes seconds
             return job.is_far and job.dialling is not None and job.has_moved(now, tcp_info(job.dialling))
 
     def _moving_routes(self, far: list[Job], now: float) -> set[Route]:

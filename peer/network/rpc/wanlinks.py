@@ -1,7 +1,7 @@
 """Paces the bulk transfers to far machines. No I/O here.
 
-Transfers that share a slow line all end late, and hold their buffers at both ends until then. One after the other they move
-the same bytes, and the first ends early.
+Transfers that share a slow WAN link all end late, and hold their buffers at both ends until then. One after the other they
+move the same bytes, and the first ends early.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ from typing import Final
 
 AHEAD_S: Final = 3.0
 MIN_WINDOW_BYTES: Final = 1280 << 10
-"""The next transfer begins before the last has ended, so that the line is never idle."""
+"""The next transfer begins before the last has ended, so that the link is never idle."""
 
 
-class Line:
+class WanLink:
     """The measured rate at which one machine takes this peer's bytes."""
 
     __slots__ = ("_at_s", "_rate")

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from peer.base.buffers import Buffer
 from peer.base.tcpinfo import TcpInfo
 from peer.network.rpc.bulkclient import FAR_CHUNKS, FAR_READS, Job, Route
-from peer.network.rpc.lines import AHEAD_S, MIN_WINDOW_BYTES, Line
+from peer.network.rpc.wanlinks import AHEAD_S, MIN_WINDOW_BYTES, WanLink
 from tests.support.network.rpc_world import EchoPeer, Run, pair, peers
 from tests.support.waiting import until
 
@@ -21,27 +21,27 @@ CHUNK = bytes(4 << 20)
 
 
 @given(st.integers(10_000, 100_000_000))
-def test_a_line_has_room_for_what_it_carries_in_a_few_seconds(bytes_per_s: int) -> None:
-    line = Line()
+def test_a_link_has_room_for_what_it_carries_in_a_few_seconds(bytes_per_s: int) -> None:
+    link = WanLink()
     for tick in range(200):
-        line.carried(bytes_per_s // 20, tick / 20)
+        link.carried(bytes_per_s // 20, tick / 20)
     window = max(MIN_WINDOW_BYTES, AHEAD_S * bytes_per_s)
-    assert line.has_room(int(0.9 * window), 10) and not line.has_room(int(1.1 * window), 10)
-    assert line.has_room(MIN_WINDOW_BYTES, 100) and not line.has_room(MIN_WINDOW_BYTES + 1, 100)
+    assert link.has_room(int(0.9 * window), 10) and not link.has_room(int(1.1 * window), 10)
+    assert link.has_room(MIN_WINDOW_BYTES, 100) and not link.has_room(MIN_WINDOW_BYTES + 1, 100)
 
 
-def far_job(route: Route, line: Line | None, *, is_stalled: bool = False) -> Job:
-    """A chunk to be sent over the line; without a line, a read."""
-    job = Job(route, ("put" if line else "get",), CHUNK if line else None, None, 0.0, 5.0, lambda _: None, "")
-    job.is_far, job.line, job.moves_until = True, line, -math.inf if is_stalled else math.inf
+def far_job(route: Route, link: WanLink | None, *, is_stalled: bool = False) -> Job:
+    """A chunk to be sent over the link; without a link, a read."""
+    job = Job(route, ("put" if link else "get",), CHUNK if link else None, None, 0.0, 5.0, lambda _: None, "")
+    job.is_far, job.wan_link, job.moves_until = True, link, -math.inf if is_stalled else math.inf
     return job
 
 
-def test_acknowledged_bytes_widen_the_window_of_their_line() -> None:
-    line = Line()
-    assert not line.has_room(len(CHUNK), 0.0)
-    assert far_job(Route("a"), line).has_moved(0.0, TcpInfo(acknowledged=len(CHUNK) // 2))
-    assert line.has_room(len(CHUNK), 0.0)
+def test_acknowledged_bytes_widen_the_window_of_their_link() -> None:
+    link = WanLink()
+    assert not link.has_room(len(CHUNK), 0.0)
+    assert far_job(Route("a"), link).has_moved(0.0, TcpInfo(acknowledged=len(CHUNK) // 2))
+    assert link.has_room(len(CHUNK), 0.0)
 
 
 def test_which_running_transfers_hold_up_a_far_one(run: Run) -> None:
@@ -50,16 +50,16 @@ def test_which_running_transfers_hold_up_a_far_one(run: Run) -> None:
 
             def may_start(job: Job, *running: Job) -> bool:
                 with mock.patch.object(peer.bulk, "_running", set(running)):
-                    return peer.bulk._line_takes(job)
+                    return peer.bulk._wan_link_takes(job)
 
-            a, b, line = Route("a"), Route("b"), Line()
-            chunk = far_job(a, line)
-            assert not may_start(chunk, far_job(b, line))
-            assert may_start(chunk, far_job(b, line, is_stalled=True))
-            assert not may_start(chunk, far_job(a, line, is_stalled=True))
-            on_other_lines = [far_job(b, Line()) for _ in range(FAR_CHUNKS)]
-            assert may_start(chunk, *on_other_lines[1:])
-            assert not may_start(chunk, *on_other_lines)
+            a, b, link = Route("a"), Route("b"), WanLink()
+            chunk = far_job(a, link)
+            assert not may_start(chunk, far_job(b, link))
+            assert may_start(chunk, far_job(b, link, is_stalled=True))
+            assert not may_start(chunk, far_job(a, link, is_stalled=True))
+            on_other_links = [far_job(b, WanLink()) for _ in range(FAR_CHUNKS)]
+            assert may_start(chunk, *on_other_links[1:])
+            assert not may_start(chunk, *on_other_links)
             a.reads = FAR_READS - 1
             assert may_start(far_job(a, None))
             a.reads = FAR_READS
@@ -68,7 +68,7 @@ def test_which_running_transfers_hold_up_a_far_one(run: Run) -> None:
     run(main())
 
 
-def test_large_payloads_wait_for_their_line_but_not_for_a_stalled_member(run: Run) -> None:
+def test_large_payloads_wait_for_their_link_but_not_for_a_stalled_member(run: Run) -> None:
     async def main() -> None:
         a, stalled, sound = EchoPeer(1), EchoPeer(2), EchoPeer(3)
         async with peers(a, stalled, sound):
