@@ -98,7 +98,7 @@ def test_a_large_ring_names_its_peers() -> None:
     play(healthy_events(), story, size=(200, 60))
 
 
-def test_the_figures_that_an_older_peer_lacks_stay_blank() -> None:
+def test_the_figures_that_no_peer_has_reported_stay_blank() -> None:
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         text = screen(app)
         assert all(re.search(f"{title} *$", text, re.MULTILINE) for title in TITLES)

@@ -357,5 +357,5 @@ def test_connection_failures_replace_the_reasons_when_no_peer_answers() -> None:
 @pytest.mark.parametrize(("redundancy", "word"), [({"moving": True}, "moving"), ({}, "degraded")])
 def test_partitions_of_a_planned_change_are_called_moving(redundancy: dict[str, bool], word: str) -> None:
     told = {"partitions": {"full": 1, "degraded": 3, "unavailable": 0}, "redundancy": redundancy}
-    told |= {"verdict": "degraded", "reasons": [{"code": "chunks_moving"}]}
+    told |= {"verdict": "degraded", "reasons": [{"code": "chunks_moving"}], "losses": {"checking": False}}
     assert [words for words, _ in partition_words(Mock(record=told))] == ["1 healthy", f"3 {word}"]

@@ -99,7 +99,7 @@ def _may_have_unlisted_damage(client: Client) -> bool:
     """Return whether the list may be empty only because the peers cannot decide yet what is lost."""
     cluster = client.cluster().raw
     lacks_chunks = any(reason["code"] == "chunks_missing" for reason in cluster["reasons"])
-    return lacks_chunks or bool(cluster.get("losses", {}).get("checking"))
+    return lacks_chunks or bool(cluster["losses"]["checking"])
 
 
 def _is_within(version: DamagedVersion, bucket: str, name: str) -> bool:

@@ -32,7 +32,7 @@ def is_only_moving(cluster: ClusterFacts) -> bool:
         cluster.get("verdict") != "degraded"
         or "redundancy" not in cluster
         or not cluster["redundancy"].get("moving")
-        or ("losses" in cluster and cluster["losses"]["checking"])  # its code is "catching_up", too
+        or bool(cluster["losses"].get("checking"))  # its code is "catching_up", too
     ):
         return False
     codes = codes_of(cluster["reasons"])

@@ -153,7 +153,7 @@ class NodeFacts(Member, Addresses):
     capacity_bytes: Count
     used_bytes: int | None
     """The bytes that the peer stores; null while it does not answer."""
-    free_bytes: NotRequired[int | None]
+    free_bytes: int | None
     """About how much more the peer can take, given its file system and its capacity. Peers on one file system share its
     free space. If only inodes are lacking, these are the disk's free bytes. Null while the peer does not answer."""
     clock_skew_s: float | None
@@ -684,7 +684,7 @@ class ClusterFacts(Health):
     peer: AnsweringPeer
     """The peer that answers."""
     redundancy: Redundancy
-    losses: NotRequired[Losses]
+    losses: Losses
     epoch: Epoch
     replicas: Count
     partition_power: Count
@@ -710,7 +710,7 @@ class ClusterFacts(Health):
     """The state of each backup. Absent if there are none."""
     alerts: NotRequired[AlertSummary]
     """The state of the receivers of alerts. Absent if there are none."""
-    add_machine: NotRequired[str]
+    add_machine: str
     """Instructions for adding a machine, in the form of a remedy."""
     notes: NotRequired[list[Reason]]
     """What operators should know, although it is no fault. Viewers and events get only no_backup, no_alert,
@@ -1095,20 +1095,20 @@ class NodeRates(Member):
     used_bytes: int | None
     """The bytes that the peer stores; null while it does not answer."""
     last_heard_s: Amount | None
-    latency_ms: NotRequired[Amount | None]
+    latency_ms: Amount | None
     """The median duration of the peer's gets and puts of objects in about the last ten seconds; null if there were none,
     or if the peer did not answer just now."""
     hints: NotRequired[Count | None]
     """The number of hints that the living peers keep for this peer."""
-    cpu_percent: NotRequired[Amount | None]
+    cpu_percent: Amount | None
     """The processor time that the peer uses; 100 is one core."""
-    rss_bytes: NotRequired[int | None]
+    rss_bytes: int | None
     """The peer's resident memory."""
-    disk_read: NotRequired[Amount | None]
+    disk_read: Amount | None
     """Bytes a second that the peer reads from its files of data, also for repair. The database does not count."""
-    disk_written: NotRequired[Amount | None]
+    disk_written: Amount | None
     """Bytes a second that it writes to those files."""
-    syncs: NotRequired[Amount | None]
+    syncs: Amount | None
     """Syncs a second of those files and of the database."""
 
 

@@ -100,6 +100,7 @@ def test_status_prints_the_summary_and_remedies_before_the_verdict() -> None:
         "May another peer fail?  Not now  no",
         "",
         "To do: Start h2 again.",
+        "Last scrub: not every peer has finished one yet.",
         *verdict,
     ]
 
@@ -119,6 +120,7 @@ def test_the_whole_state_is_printed_first_and_then_only_differences() -> None:
         "May another peer fail? Yes, one: reads and writes would continue; but all peers are on one machine.",
         "When is repair done? Not needed: nothing waits for repair.",
         "Every object has its 3 copies.",
+        "Last scrub: not every peer has finished one yet.",
         "Warning: peer-2: disk slow (disk_slow)",
         "To do: Check the disk of that peer, and what else uses it.",
         "Partitions: 4096 of 4096 healthy, 0 degraded, 0 unavailable.",
@@ -339,7 +341,7 @@ def test_plain_output_has_only_printable_ascii(monkeypatch: pytest.MonkeyPatch) 
     first, second, *state, last = text.splitlines()
     assert re.fullmatch(f"{STAMP} following http://h1:7401", first)
     assert re.fullmatch(f"{STAMP} the state of the cluster:", second)
-    assert len(state) == 12 and not any(re.match(STAMP, line) for line in state)
+    assert len(state) == 13 and not any(re.match(STAMP, line) for line in state)
     assert re.fullmatch(STAMP + r" peer\\x1b\[31m-2\\r is dead \(before: alive\)", last)
 
 

@@ -15,7 +15,6 @@ from peer.health.status.summary.facts import Doubts, Facts
 USUAL = {
     "peer": {"uptime_s": 3600.0},
     "epoch": {"kind": "final"},
-    "losses": {"objects": 0, "checking": False},
     "redundancy": {
         "whole": True,
         "lacking": 0,
@@ -65,6 +64,7 @@ def as_sent(cluster: Mapping[str, Any], *, paused: bool = False, **changes: Any)
     if cluster["tolerates"] == 0 and cluster["verdict"] != "unavailable" and not is_warned:
         warnings.append(NoFailuresTolerated())
     sent = {
+        "losses": {"objects": 0, "checking": False, "scrubbed": None},
         **cluster,
         "reasons": [reason.to_record() for reason in reasons],
         "warnings": [warning.to_record() for warning in warnings],

@@ -168,7 +168,7 @@ class Changes:
         yield from self._nodes(old, new)
         if (was := cluster_text.epoch(old.get("epoch"))) != (now_is := cluster_text.epoch(new.get("epoch"))):
             yield Change("epoch", f"epoch {now_is} is in force (before: {was})", {"epoch": new.get("epoch")})
-        flipped = _is_fully_replicated(old) != _is_fully_replicated(new)
+        flipped = old["redundancy"]["whole"] != new["redundancy"]["whole"]
         yield from self._progress(
             "redundancy", cluster_text.redundancy(new), now, flipped, new.get("redundancy")
         )
@@ -281,10 +281,6 @@ def _differences(old: Node, new: Node) -> Iterator[tuple[str, str]]:
         yield "flags", f": flag {flag} is set"
     for flag in sorted(before - after):
         yield "flags", f": flag {flag} is cleared"
-
-
-def _is_fully_replicated(cluster: Cluster) -> object:
-    return cluster["redundancy"]["whole"] if "redundancy" in cluster else None
 
 
 def _common_prefix_length(first: str, second: str) -> int:

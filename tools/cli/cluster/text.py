@@ -38,9 +38,7 @@ def _headline(cluster: Cluster) -> str:
 
 
 def scrubbed(cluster: Cluster, *, for_people: bool = False) -> str:
-    """When all stored data was last verified; "" if the peer does not report it."""
-    if "losses" not in cluster:
-        return ""
+    """When all stored data was last verified."""
     ended = cluster["losses"]["scrubbed"]
     if for_people and not ended:  # normal in a new cluster, but it reads like a fault
         return ""
@@ -54,8 +52,8 @@ def round_trips(cluster: Cluster) -> str:
 
 
 def redundancy(cluster: Cluster) -> str:
-    """The sentence that says whether all objects have all replicas; "" if the peer does not report it."""
-    return cluster["redundancy"]["message"] if "redundancy" in cluster else ""
+    """The sentence that says whether all objects have all replicas."""
+    return cluster["redundancy"]["message"]
 
 
 def coding(cluster: Cluster) -> str:
