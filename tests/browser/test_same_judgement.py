@@ -19,6 +19,7 @@ from textual.pilot import Pilot
 from atoll.client import Event
 from peer.base.remedies import PAUSED
 from peer.health.status import opinions
+from peer.health.status.faults.services import RestoreStopped
 from peer.health.status.workers import with_states
 from tests.support.api.fake_api import fake_cluster
 from tests.support.cli.runner import Atoll
@@ -65,9 +66,14 @@ def flat(text: str) -> str:
 
 
 def judged(verdict: str, tolerates: int, code: str, *nodes: Any, paused: bool = False) -> Any:
-    reasons = [{"code": code, "message": f"peer-2 has {code}", "node": "peer-2"}] if code else []
+    reasons: Any = [{"code": code, "message": f"peer-2 has {code}", "node": "peer-2"}] if code else []
+    if code == RestoreStopped.code:
+        reasons = [RestoreStopped(closed_buckets=1)]
     redundancy = {"whole": not code, "lacking": 0, "objects": 9, "left_s": None, "message": "Nine objects."}
-    facts: Any = canned(verdict=verdict, tolerates=tolerates, reasons=reasons, redundancy=redundancy)
+    facts: Any = canned(verdict=verdict, tolerates=tolerates, redundancy=redundancy) | {
+        "reasons": reasons,
+        "warnings": [],
+    }
     facts["nodes"][1:] = nodes
     facts["partitions"]["unavailable"] = 4096 * (verdict == "unavailable")
     return as_sent(facts, paused=paused)
