@@ -117,6 +117,7 @@ def read(page: str) -> Surface:
         "tools/apply",
         "tools/cli",
         "tools/clikit",
+        "tools/serve",
         "tools/setup",
     )
     for path in (ROOT / "atoll/errors.py", *(path for one in folders for path in (ROOT / one).rglob("*.py"))):
