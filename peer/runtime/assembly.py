@@ -204,6 +204,7 @@ def _build_layers(
     last_mark: Watermark | None,
     end: Callable[[AtollError], None],
 ) -> Parts:
+    # Two functions reach ahead to later layers. Neither may be called before the peer is built.
     # Disk and network are below the replica, but the format of new records and the greeting depend on its ring.
     def get_replica() -> Replica:
         return core.replica
@@ -226,9 +227,8 @@ def _build_layers(
 
     changes = Changes(core, status.sources, connections.peers, status.events, status.reporter)
     changes.on_any.append(status.alerts.request_poll)
-    core.on_epoch.append(
-        partial(_require_keys, base.cluster_keys, end)
-    )  # last, so the journal has the epoch first
+    # This listener comes last, so that the journal has the epoch before the peer ends.
+    core.on_epoch.append(partial(_require_keys, base.cluster_keys, end))
     ports = _build_client_ports(base, connections, core, layer, rotation, status, changes)
     return Parts(
         me=base.me, env=base.env, state=base.state, cluster_keys=base.cluster_keys, disk=disk, connections=connections,
