@@ -32,6 +32,7 @@ class LateSums:
 def test_the_last_step_warns_and_only_a_step_in_doubt_waits(sizes, over):
     sums = LateSums()
     quotas = Quotas(SimpleNamespace(env=sums), sums, None, None, AsyncMock())
+    sums.reserved = quotas.reserved
     account = LimitedAccount(b"b", "bucket", Limits(10, 0), AsyncMock(), AsyncMock())
     quotas.of = AsyncMock(return_value=SimpleNamespace(limited=[account]))
     for size in sizes:
