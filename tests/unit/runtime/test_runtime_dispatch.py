@@ -49,7 +49,7 @@ VALID: dict[int, list[Any]] = {
     m.READ: [1, KEY, -1, True],
     m.BALLOT: [1, KEY, -1],
     m.TICKET: [0, KEY, bytes(range(20)), False],
-    m.SEEK: [1, [SPACE.prefix(0)], 1, b"", b"", 10, 10, -1, 0, b"/", False],
+    m.SEEK: [1, [SPACE.prefix(0)], 1, b"", b"", 10, 10, -1, 0, b"/", False, True],
     m.SCAN: [1, [SPACE.prefix(0)], b"", b"", 10, -1, 0],
     m.EPOCH_PREPARE: [1, BALLOT, False],
     m.EPOCH_ACCEPT: [1, BALLOT, EPOCH],

@@ -63,7 +63,7 @@ RECORDED = {
     "fragments": "142e8099",
     "garbage": "994c1551",
     "registers": "142e8099",
-    "sums": "afddfb19",
+    "sums": "641c8b1f",
     "purge": "d9e92322",
     "upkeep": "f729bcb3",
     "misplaced": "b878f216",
