@@ -128,3 +128,8 @@ class BackupReport(TypedDict):
     asked_all: bool
     checking: CheckReport | None
     checked: CheckReport | None
+
+
+def awaits_restore(report: BackupReport) -> bool:
+    """Whether the backup leaves out a bucket that is being restored. `left_out` is stored, so its phrase is the code."""
+    return any(phrase.startswith(BEING_RESTORED) for phrase in report["left_out"])

@@ -30,7 +30,7 @@ deltas           compresses a report against the previous one
 starts           recognises a cluster whose peers have just started
 estimates        words shares and durations that are only estimates
 disks            the disks of machines under `atoll serve`, and their faults
-backups          the state of each backup, with warnings and remedies
+backups          the state of each backup, and its faults
 precautions      notes that no backup or alert is set up, or that a former member's database is left
 restores         the status of an unfinished restore
 reasons          the health rules that need only the peers' own reports

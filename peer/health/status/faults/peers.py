@@ -63,9 +63,9 @@ class PeerDown(Fault):
     def message(self) -> str:
         return self.short_message + (f"; its last known address is {self.address}" if self.address else "")
 
-    def advice_to_start(self, remedy: str) -> Advice:
+    def advice_to_start(self, start: Advice) -> Advice:
         wait = f"Wait if {self.name} is starting. " if self.state == "unknown" else ""
-        return Advice(text=wait + remedy)
+        return Advice(text=wait + start.remedy)
 
 
 class RolledBack(Fault):

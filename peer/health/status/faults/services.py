@@ -1,13 +1,10 @@
-"""Faults about restores, backups and webhooks. They name no bucket, because users with few rights see them, too."""
+"""Faults about restores and webhooks. They name no bucket, because users with few rights see them, too."""
 
 from __future__ import annotations
 
-from typing import ClassVar, Final
-
-from peer.base.times import SECOND_US, iso_time
+from peer.base.times import iso_time
 from peer.base.words import counted
 from peer.health.status.faults.advice import Advice
-from peer.health.status.faults.codes import usual_remedy
 from peer.health.status.faults.fault import Fault, Words
 
 # --- restores
@@ -37,88 +34,6 @@ class RestoreStopped(UnfinishedRestore):
 
     def own_advice(self) -> Advice | None:
         return None if self.closed_buckets else Advice(text="Repeat the `atoll backup restore`.")
-
-
-# --- backups
-
-
-class BackupFault(Fault):
-    """A backup in a bad `state`. `status.backups` supplies the texts, which the backup's own status shows, too."""
-
-    state: ClassVar[str]
-    backup: str
-    description: str
-
-    def words(self) -> Words:
-        return Words(f"the backup {self.backup} is {self.state}", self.description)
-
-
-class BackupFailing(BackupFault):
-    code, state = "backup_failing", "failing"
-
-
-class BackupHeld(BackupFault):
-    code, state = "backup_held", "held"
-
-
-class BackupDamaged(BackupFault):
-    code, state = "backup_damaged", "damaged"
-
-
-class BackupLate(BackupFault):
-    code, state = "backup_late", "late"
-
-
-BACKUP_FAULTS: Final = {kind.state: kind for kind in (BackupFailing, BackupHeld, BackupDamaged, BackupLate)}
-
-
-class BackupRisk(Fault):
-    """Something that does not change the state of a backup, but needs attention."""
-
-    backup: str
-
-    def own_advice(self) -> Advice:
-        return Advice(text=usual_remedy(self.code).replace("NAME", self.backup))
-
-
-class BackupOnDataDisk(BackupRisk):
-    code = "backup_same_disk"
-
-    def words(self) -> Words:
-        return Words(
-            f"the backup {self.backup} is on the disk of a data directory, and would be lost with it"
-        )
-
-
-class BackupRepairing(BackupRisk):
-    code = "backup_copying"
-
-    def words(self) -> Words:
-        return Words(
-            f"the backup {self.backup} may lack files", "it compares its target, and copies what is missing"
-        )
-
-
-class BackupFilling(BackupRisk):
-    code = "backup_filling"
-    used_part: float
-
-    def words(self) -> Words:
-        return Words(
-            f"the backup {self.backup} is running out of room",
-            f"its disk is {100 * self.used_part:.0f} % full",
-        )
-
-
-class BackupCertificateExpires(BackupRisk):
-    code = "backup_certificate"
-    expires_s: int
-
-    def words(self) -> Words:
-        day = iso_time(self.expires_s * SECOND_US)[:10]
-        return Words(
-            f"the backup {self.backup} will stop on {day}", "its store's certificate or CA file expires"
-        )
 
 
 # --- webhooks that receive notifications, which the API calls targets

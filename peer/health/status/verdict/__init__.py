@@ -9,7 +9,7 @@ losses         objects that cannot be read any more
 service        requests that keep failing through Atoll's own fault
 machines       the state of each machine, and who joins or leaves
 may_fail       the warnings that a disk or a machine must not fail
-peer_remedies  the remedies that bring back, remove or add peers
+peer_remedies  chooses the remedies that bring back, remove or add peers
 missing        adds steps to the reasons about missing machines and disks
 outages        the steps that bring back, replace or remove one missing machine or disk
 last_resort    the steps if data is unreachable, and the missing members do not come back

@@ -1,4 +1,4 @@
-"""Words the remedies that tell an operator how to bring back, remove or add peers."""
+"""Chooses the remedies that tell an operator how to bring back, remove or add peers."""
 
 from __future__ import annotations
 
@@ -8,10 +8,8 @@ from shlex import quote
 from atoll.base.addresses import is_loopback
 from peer.base.remedies import TWO_MACHINES
 from peer.base.reports.steps import Step
-from peer.health.status.faults.advice import GO_ALONG as GIVE_SAME_OPTIONS
+from peer.health.status.faults import peer_advice
 from peer.health.status.faults.advice import INVITATION, Advice, advice, step
-from peer.health.status.faults.codes import usual_remedy
-from peer.health.status.faults.peers import OldVersion
 from peer.health.status.members import Snapshot
 from peer.health.status.tolerance.coding import add_disks_step
 from ring.changes import too_few_for
@@ -32,33 +30,32 @@ def absent(snapshot: Snapshot) -> set[str]:
     }
 
 
-def remedy_for_down_peer(snapshot: Snapshot, member: Member) -> str:
+def remedy_for_down_peer(snapshot: Snapshot, member: Member) -> Advice:
     """The remedy for a member that is down for an unknown cause, while the others have a majority."""
-    if command := _dev_start(snapshot, {member.id}):
-        return f"Start {member.name} again{command}.{_offer_removal(snapshot, [member], member.name)}"
-    machine = member.zone
+    name, machine = member.name, member.zone
+    removal = name if removable(snapshot, {member.id}) else ""
+    if dev_peers := _dev_peers(snapshot, {member.id}):
+        return peer_advice.start_again(name, removal=removal, dev_peers=dev_peers)
     running_siblings = [other for other in snapshot.answering if other.zone == machine]
     if not running_siblings and snapshot.by_machine:
-        removal = _offer_removal(snapshot, snapshot.machines[machine], machine_argument(snapshot, machine))
-        return f"Start {machine} again.{removal}"
-    removal = _offer_removal(snapshot, [member], member.name)
+        may_go = removable(snapshot, {other.id for other in snapshot.machines[machine]})
+        return peer_advice.start_again(machine, removal=machine_argument(snapshot, machine) if may_go else "")
     if machine in snapshot.setup_machines or _ran_under_same_supervisor(snapshot, member, running_siblings):
         # The member belongs under `atoll serve`, which has apparently been started without its disk.
-        alternative = removal or _advice_for_lost_disk(snapshot, member)
-        return f"Give the disk of {member.name} to Atoll on {machine} again.{alternative}"
-    replace = _join_command(snapshot, "peer --data DIR", f" --replace {quote(member.name)}")
-    alternative = (
-        removal or f" If its disk is lost, start a new peer in its place: `{replace}`. {GIVE_SAME_OPTIONS}."
-    )
-    return f"Start {member.name} again.{alternative}"
+        return peer_advice.give_disk_back(
+            name, machine, "remove" if removal else _if_disk_is_lost(snapshot, member)
+        )
+    if removal:
+        return peer_advice.start_again(name, removal=removal)
+    replace = _join_command(snapshot, "peer --data DIR", f" --replace {quote(name)}")
+    return peer_advice.start_or_replace(name, replace)
 
 
-def _dev_start(snapshot: Snapshot, ids: Collection[str]) -> str:
-    """A colon and the commands that start these members, if `atoll dev` runs them; otherwise ""."""
+def _dev_peers(snapshot: Snapshot, ids: Collection[str]) -> list[str]:
+    """The names of these members, if `atoll dev` runs them all; otherwise none."""
     if not all((snapshot.info(id) or snapshot.info(snapshot.me)).get("dev") for id in ids):
-        return ""
-    names = sorted(member.name for member in snapshot.epoch.members if member.id in ids)
-    return ": " + ", ".join(f"`atoll dev start {quote(name)}`" for name in names)
+        return []
+    return sorted(member.name for member in snapshot.epoch.members if member.id in ids)
 
 
 def _ran_under_same_supervisor(snapshot: Snapshot, member: Member, siblings: Sequence[Member]) -> bool:
@@ -75,32 +72,26 @@ def _ran_under_same_supervisor(snapshot: Snapshot, member: Member, siblings: Seq
     )
 
 
-def _advice_for_lost_disk(snapshot: Snapshot, member: Member) -> str:
-    """A sentence for the case that the disk is lost, for a member that `removable` does not approve.
+def _if_disk_is_lost(snapshot: Snapshot, member: Member) -> peer_advice.IfLost:
+    """What to do about the lost disk of a member that `removable` does not approve.
 
     `atoll serve` no longer lists the member's path, so no new disk can take its place. If its disk is lost, the member
-    must therefore be removed in the end, and the sentence says what has to happen first, if anything.
+    must therefore be removed in the end, and the result says what has to happen first, if anything.
     """
     epoch = snapshot.epoch
     remaining = [other for other in epoch.members if other.id not in snapshot.dead]
     # Unlike the cautious `removable`, the ring lets one dead member go even if the code then lacks a disk (SEAT-4).
     code_needs_a_disk = _too_few_for_code(epoch, remaining) and len(snapshot.dead) > 1
     if too_few_for(remaining, epoch.replicas) or code_needs_a_disk:
-        return " If it is lost, add an empty disk; status then says how to remove the old one."
+        return "add_disk"
     if _change_must_end_first(epoch, [member.id]):
-        return " If it is lost, wait until the ring has changed; status then says how to remove it."
-    return f" Only if it is lost for good: `atoll node remove {quote(member.name)}`."
+        return "await_change"
+    return "remove_with_risk"
 
 
 def _change_must_end_first(epoch: Epoch, members: Collection[str]) -> bool:
     """Whether a change of the ring is under way and blocks the removal. A change that waits for these members does not."""
     return epoch.kind == "joint" and not waits_for(epoch, *members)
-
-
-def _offer_removal(snapshot: Snapshot, members: Sequence[Member], argument: str) -> str:
-    if not removable(snapshot, {member.id for member in members}):
-        return ""
-    return f" If it will not return: `atoll node remove {quote(argument)}`."
 
 
 def removable(snapshot: Snapshot, gone: Collection[str]) -> bool:
@@ -122,27 +113,29 @@ def _too_few_for_code(epoch: Epoch, members: Sequence[Member]) -> bool:
     return epoch.code is not None and sum(member.state == ACTIVE for member in members) < epoch.code.width
 
 
-def remedy_for_lost_majority(snapshot: Snapshot) -> str:
-    """The remedy for partitions without a majority; "" if no member is missing."""
+def remedy_for_lost_majority(snapshot: Snapshot) -> Advice | None:
+    """The remedy for partitions without a majority; None if no member is missing."""
     absent_ids = absent(snapshot)
     missing = {member.id for member in snapshot.epoch.members if member.id in absent_ids}
     if not missing:
-        return ""
-    verb = "Bring back" if snapshot.by_machine else "Start"
+        return None
     if outdated := {member.id for member in snapshot.outdated}:
         # They run and have their data, so nothing may be given up before they are upgraded.
-        upgrade = usual_remedy(OldVersion.code, snapshot.display_names(outdated))
         down = missing - outdated
-        return f"{upgrade} {verb} {snapshot.describe(down)}." if down else upgrade
-    see_manual = 'see "A lost majority" in docs/troubleshoot.md.'
+        return peer_advice.upgrade_for_majority(
+            snapshot.display_names(outdated),
+            snapshot.describe(down) if down else "",
+            by_machine=snapshot.by_machine,
+        )
     if absent_ids & snapshot.rolled_back:  # started from an old copy of their data
-        others = absent_ids - snapshot.rolled_back
-        first = f"Bring back {snapshot.describe(others)}, or" if others else "To go on,"
-        return f"A peer that was rolled back does not vote. {first} {see_manual}"
-    remedy = f"{verb} {snapshot.describe(missing)}{_dev_start(snapshot, missing)}."
-    if _any_one_is_enough(snapshot, missing):
-        remedy += " One of them is enough."
-    return f"{remedy} If that cannot be done, {see_manual}"
+        down = absent_ids - snapshot.rolled_back
+        return peer_advice.regain_majority_after_rollback(snapshot.describe(down) if down else "")
+    return peer_advice.regain_majority(
+        snapshot.describe(missing),
+        by_machine=snapshot.by_machine,
+        dev_peers=_dev_peers(snapshot, missing),
+        is_one_enough=_any_one_is_enough(snapshot, missing),
+    )
 
 
 def _any_one_is_enough(snapshot: Snapshot, missing: set[str]) -> bool:
@@ -188,11 +181,11 @@ def machine_argument(snapshot: Snapshot, machine: str) -> str:
 # --- remedies that add peers
 
 
-def remedy_to_add_peer(snapshot: Snapshot) -> str:
+def remedy_to_add_peer(snapshot: Snapshot) -> Advice:
     """The remedy for fewer peers than replicas, if they are started one by one."""
     if snapshot.info(snapshot.me).get("dev"):
-        return "Start another peer: `atoll dev add`."
-    return f"Start another peer: `{_join_command(snapshot, 'peer --data DIR')}`. {GIVE_SAME_OPTIONS}."
+        return peer_advice.ADD_DEV_PEER
+    return peer_advice.start_another_peer(_join_command(snapshot, "peer --data DIR"))
 
 
 def add_disks_or_machine(snapshot: Snapshot, disks: int) -> Advice:

@@ -108,7 +108,7 @@ def _down(cluster: Assessment, members: Sequence[Member], *, is_machine: bool) -
         fault.is_removable = peer_remedies.removable(snapshot, ids)
         fault.plan = fault.advice_to_start(peer_remedies.remedy_for_down_peer(snapshot, first))
     else:
-        fault.plan = Advice(text=peer_remedies.remedy_for_lost_majority(snapshot))
+        fault.plan = peer_remedies.remedy_for_lost_majority(snapshot) or Advice()
     return fault
 
 
@@ -136,7 +136,7 @@ def _no_quorum(cluster: Assessment) -> Iterator[Fault]:
         with_start_hint=not (snapshot.stranded or snapshot.outdated or (remedy and snapshot.by_machine)),
         emptied=[member.name for member in snapshot.without_database],
         is_rolled_back=any(member.id in snapshot.rolled_back for member in snapshot.without_database),
-        plan=Advice(text=remedy) if remedy else None,
+        plan=remedy,
     )
 
 
@@ -154,7 +154,7 @@ def _too_few_peers(cluster: Assessment) -> Iterator[Fault]:
         if snapshot.disks.of_member:  # some members are served
             plan = peer_remedies.add_disks_or_machine(snapshot, missing)
         else:
-            plan = Advice(text=peer_remedies.remedy_to_add_peer(snapshot))
+            plan = peer_remedies.remedy_to_add_peer(snapshot)
         yield TooFewPeers(missing, plan=plan)
 
 

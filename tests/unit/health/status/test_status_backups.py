@@ -8,7 +8,8 @@ from typing import Any, get_args
 import pytest
 
 from peer.health.alerts.faults import current_faults
-from peer.health.status.backups import CAUSES, BackupHealth, evaluate_backups
+from peer.health.status.backups import BackupHealth, evaluate_backups
+from peer.health.status.faults.backups import CAUSES
 from peer.health.status.faults.codes import REMEDIES
 from peer.objects.encryption.masters import missing_master
 from peer.services.backup.instance import cause_of
