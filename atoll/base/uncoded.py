@@ -38,6 +38,8 @@ POLICY_LINE: Final = re.compile(r"\bline (\d+)")
 DATABASE_FULL: Final = re.compile("(?:its disk|the disk of its database, .*,) is full (.*)")
 """Finds `Report.database_refusal` in `Report.full`, for peers of 0.36."""
 NO_ROOM: Final = re.compile("No space left on device|[Qq]uota exceeded| is full")
-"""In the error of a peer that could not start for lack of space: the C library's words, or those about its database."""
+"""Finds `DiskFault.no_room` in a disk's problem, for peers of 0.36: the C library's words, or those about a database."""
 CODER_WAITS: Final = re.compile("waits ")
-"""Begins the `last_error` of a coder that is held back, and does not fail."""
+"""Finds `CodingReport.waits` in the coder's `last_error`, for peers of 0.36."""
+RESUME_REPAIR: Final = re.compile("Repair is paused: (.*)")
+"""Finds a command of `Summary.resume` in a line of `Summary.advice`, for peers of 0.36."""

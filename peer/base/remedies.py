@@ -22,5 +22,8 @@ ORIGINAL_DISKS: Final = (
     " Keep the present disks: files stored meanwhile are only on them, so download those first."
     " After the start, a file still counts as damaged until Atoll has checked it again."
 )
-PAUSED: Final = "Repair is paused: atoll repair resume"
 BY_ITSELF: Final = "Wait. Atoll repairs this by itself."
+
+
+def resume_repair(*commands: str) -> str:
+    return f"Repair is paused: {'; '.join(commands)}"

@@ -169,6 +169,7 @@ def test_copies_that_puts_left_on_owners_and_fallbacks_are_coded_when_the_holder
         report = c.coder(c.peers[0]).report()
         assert report is not None and report["copy_bytes"] == 8 * CHUNK_BYTES
         assert f"waits for {gone.name}, which is down" in c.coder(c.peers[0]).last_error
+        assert c.coder(c.peers[0]).report()["waits"]
         await c.delete(next(iter(c.objects)))
         await c.until(lambda: c.coder(c.peers[0]).queue() == 7, 5.0)
         await c.returns(gone)
@@ -192,6 +193,7 @@ def test_a_paused_coder_only_counts_and_a_limited_one_keeps_its_pace() -> None:
             "misplaced": 0,
             "data_bytes": 0,
             "held_bytes": 0,
+            "waits": False,
         }
         assert coder.report() == counted and c.count("encoded") == 0
         c.replica(first).throttle.bytes_per_s = 5 * CHUNK_BYTES

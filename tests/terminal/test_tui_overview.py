@@ -14,7 +14,7 @@ from textual.geometry import Size
 from textual.pilot import Pilot
 
 from atoll.client import Event
-from peer.base.remedies import BY_ITSELF, PAUSED
+from peer.base.remedies import BY_ITSELF
 from peer.health.status.faults.codes import REMEDIES
 from peer.health.status.workers import with_states
 from tests.support.documents import health_codes
@@ -132,7 +132,7 @@ def test_a_condition_is_said_to_heal_by_itself_unless_healing_is_paused() -> Non
     state = state_of(Event("cluster", as_sent(document)))
     assert told(state)[1:] == [f"→ {BY_ITSELF}"]
     state.apply(Event("cluster", as_sent(document, paused=True)), 0.0)
-    assert told(state)[1:] == [f"→ {PAUSED}"]
+    assert told(state)[1:] == ["→ Repair is paused: atoll repair resume"]
     assert told(state_of(Event("cluster", cluster()))) == []
 
 

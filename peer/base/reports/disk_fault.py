@@ -18,6 +18,8 @@ class DiskFault(TypedDict, total=False):
     """The command by which the operator accepts the directory as it is."""
     broken: bool
     """The disk itself is the likely cause."""
+    no_room: bool
+    """Whether its peer has ended for lack of space. Supervisors of 0.36 leave it out."""
     hangs: bool
     readable: bool
     """It is read-only, so it can still be copied."""

@@ -452,6 +452,8 @@ class Summary(TypedDict):
     """`tolerates` in words."""
     advice: list[str]
     """What to do, as lines to show: the remedies, and whether the cluster heals by itself or healing is paused."""
+    resume: NotRequired[list[str]]
+    """The commands that resume repair, if `advice` says that repair is paused."""
 
 
 class AnsweringPeer(Peer):

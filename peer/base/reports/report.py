@@ -41,6 +41,8 @@ class CodingReport(TypedDict):
     """Of `fragment_bytes`, those that are no parity. Over all members that is the data, whatever its codes are."""
     held_bytes: int
     """Bytes of all its fragments."""
+    waits: NotRequired[bool]
+    """Whether the coder's `last_error` says what it waits for, and is no failure. Peers of 0.36 leave it out."""
 
 
 class TallyReport(TypedDict):

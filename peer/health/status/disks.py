@@ -14,6 +14,7 @@ import os
 from collections.abc import Collection, Iterable, Mapping
 from shlex import join
 
+from atoll.base.uncoded import NO_ROOM
 from peer.base.reports.disk_fault import DiskFault
 from peer.base.reports.node_status import CAUTION, DISK_CODES, DISK_WORDS, FINE, NO_DATABASE, URGENT
 from peer.base.reports.records import Disk, Severity
@@ -134,6 +135,12 @@ class Disks:
         """Whether a living supervisor runs the member, and knows of no problem."""
         disk = self.of_member[member] if member in self.served else None
         return disk is not None and disk["state"] == "member" and not disk["problem"]
+
+    def lacks_room_to_start(self, member: str) -> bool:
+        """`DiskFault.no_room`, which supervisors of 0.36 send only as a part of the disk's `problem`."""
+        if "no_room" in (fault := self._causes[member]):
+            return fault["no_room"]
+        return NO_ROOM.search(self.of_member[member]["problem"]) is not None
 
     def member_faults(self) -> list[UnusableDisk]:
         members = (member for member in self._members.values() if self.is_unusable(member.id))

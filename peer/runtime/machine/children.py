@@ -22,9 +22,10 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from atoll.base.backoff import Backoff
-from atoll.errors import AtollError, StartupError
+from atoll.errors import AtollError, Full, StartupError
 from peer.base import logs
 from peer.base.system import die_with_parent
+from peer.storage.syscalls import NO_ROOM_ERRNOS
 
 log = logging.getLogger("atoll.serve")
 
@@ -49,6 +50,8 @@ class Child:
     """Its exit code, or the negated number of the signal that killed it. None while it runs."""
     value: Any = None
     error: AtollError | None = None
+    lacked_room: bool = False
+    """Whether a full disk has caused `error`."""
     _blocked_since_s: dict[str, float] = field(default_factory=dict)
 
     def blocked_s(self, now_s: float) -> float:
@@ -84,7 +87,7 @@ class Child:
                 return False
             self.silent_s = 0.0
             if message.startswith(_RESULT_PREFIX):
-                self.value, self.error = pickle.loads(message[1:])
+                self.value, self.error, self.lacked_room = pickle.loads(message[1:])
             else:
                 self.reported.update(line.partition("=")[::2] for line in message.decode().splitlines())
 
@@ -96,6 +99,7 @@ class Task:
     child: Child | None = None
     problem: str = ""
     """Why the last child failed."""
+    lacked_room: bool = False
     started_s: float = 0.0
     pause_s: float = 0.0
     paused_until_s: float | None = None
@@ -116,6 +120,7 @@ class Task:
         if child is None or child.code is None:
             return None
         self.child, self.problem = None, str(child.failure() or "")
+        self.lacked_room = child.lacked_room
         return child
 
     def pause(self) -> None:
@@ -174,11 +179,11 @@ class Children:
         try:
             die_with_parent(parent_pid)
             self._drop_handlers_and_sockets()
-            result: tuple[Any, AtollError | None]
+            result: tuple[Any, AtollError | None, bool]
             try:
-                result = work(link), None
+                result = work(link), None, False
             except AtollError as error:
-                result = None, _picklable(error)
+                result = None, _picklable(error), _is_for_lack_of_room(error)
             link.send(_RESULT_PREFIX + pickle.dumps(result))
             code = 0 if result[1] is None else 1
         except Exception:
@@ -218,6 +223,15 @@ class Children:
                     self._by_open_link.pop(child.link, None)
                     child.link.close()
                     child.code = os.waitstatus_to_exitcode(pid_and_status[1])
+
+
+def _is_for_lack_of_room(error: BaseException | None) -> bool:
+    """Follow the error's causes. Only the child can do so, because pickle drops them."""
+    while error is not None:
+        if isinstance(error, Full) or (isinstance(error, OSError) and error.errno in NO_ROOM_ERRNOS):
+            return True
+        error = error.__cause__
+    return False
 
 
 def _picklable(error: AtollError) -> AtollError:

@@ -557,6 +557,8 @@ class MachineSupervisor:
                 problem=_HUNG if hung else _BECAME_READ_ONLY, fault=disk.fault | {"readable": not hung}
             )
         problem = disk.problem or ("" if task.is_ready else task.problem)
+        if problem and not disk.problem:
+            disk = disk._replace(fault=disk.fault | {"no_room": task.lacked_room})
         return DiskNotice(
             str(disk.path),
             disk.state,

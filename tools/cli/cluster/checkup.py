@@ -8,12 +8,13 @@ from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, Any, cast
 
+from atoll.base.uncoded import RESUME_REPAIR
 from atoll.client.methods.people import KeyInfo
 from atoll.client.model import ClusterInfo, NodeInfo, parse_time
 from atoll.client.sync import Client
 from atoll.client.trust import FOR_OTHER_NAMES
 from atoll.errors import AtollError, Denied, Unavailable
-from peer.base.remedies import BY_ITSELF, PAUSED
+from peer.base.remedies import BY_ITSELF, resume_repair
 from peer.base.reports.cluster_status import MAY_BE_LOST
 from peer.base.reports.node_status import FINE, MAX_SKEW_S, URGENT, free_bytes, used_part
 from peer.base.words import names
@@ -93,15 +94,22 @@ def health(cluster: Cluster) -> Iterator[Finding]:
     after = text.upgrade(cluster) if state == OK else "the reasons follow"
     yield Finding("health", state, text.verdict(cluster) + level, after)
     remedies = {entry["code"]: entry["remedy"] for entry in cluster["summary"]["remedies"]}
-    # In a drill, each of these lines ends with the name of a worker.
-    workers = [line.removeprefix(PAUSED) for line in cluster["summary"]["advice"] if line.startswith(PAUSED)]
-    otherwise = PAUSED + "; atoll repair resume".join(workers) if workers else BY_ITSELF
+    resume = _resume_commands(cluster)
+    otherwise = resume_repair(*resume) if resume else BY_ITSELF
     for fault in (*cluster["reasons"], *cluster["warnings"]):
         code = fault["code"]
         todo = fault.get("remedy") or remedies.get(code) or usual_remedy(code)
         todo = todo or (MAY_HAVE_NO_COPY if fault.get("case") == MAY_BE_LOST else otherwise)
         yield Finding(CHECKS.get(code, "health"), state if state != OK else WARNING, text.coded(fault), todo)
     yield from (Finding("note", OK, note["message"]) for note in cluster.get("notes", ()))
+
+
+def _resume_commands(cluster: Cluster) -> list[str]:
+    """`Summary.resume`, which peers of 0.36 send only as a part of `advice`."""
+    summary = cluster["summary"]
+    if "resume" in summary:
+        return summary["resume"]
+    return [match[1] for line in summary["advice"] if (match := RESUME_REPAIR.fullmatch(line))]
 
 
 def _peer_reachability(client: Client) -> Iterator[Finding]:

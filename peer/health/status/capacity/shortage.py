@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import lru_cache
+from typing import NamedTuple
 
 from peer.base.reports.steps import Step
 from peer.health.status.capacity import forecast
@@ -124,12 +125,11 @@ def steps_for_room(snapshot: Snapshot) -> list[Step]:
     # These members are full only until their file systems have got deleted space back.
     freeing = [member for member in reporting if member not in tight and _bytes_being_freed(snapshot, member)]
 
-    reclaim, larger_rooms = _steps_to_reclaim(snapshot, tight + freeing, rooms)
+    reclaim, larger_rooms, is_own = _steps_to_reclaim(snapshot, tight + freeing, rooms)
     add_disks = _new_disk_steps(snapshot, load, rooms)
     if reclaim:
         reclaim += _new_disk_steps(snapshot, load, larger_rooms)  # the disks that are needed even so
         # This reads "do `first`; if `case`, do `second` instead".
-        is_own = any(one.get("purpose") == SEE_NOTE for one in reclaim)
         case = "that cannot be done" if is_own else "you cannot spare that space"
         return with_alternative(first=reclaim, case=case, second=add_disks)
     is_space_returning = bool(freeing) or any(_is_shedding(snapshot, member.id) for member in tight)
@@ -177,15 +177,17 @@ def _used_bytes(snapshot: Snapshot, member: str) -> int:
 
 def _steps_to_reclaim(
     snapshot: Snapshot, members: list[Member], rooms: Mapping[Member, int]
-) -> tuple[list[Step], dict[Member, int]]:
-    """The steps that give these members more of their own disks, and the rooms of all members afterwards."""
-    steps, larger_rooms = list[Step](), dict(rooms)
+) -> tuple[list[Step], dict[Member, int], bool]:
+    """The steps that give these members more of their own disks, the rooms of all members afterwards, and whether
+    Atoll's own old segments take some of that space."""
+    steps, larger_rooms, is_own = list[Step](), dict(rooms), False
     for member in in_order(members):
         if reclaimable := _step_to_reclaim(snapshot, member, rooms[member]):
-            next_step, larger_rooms[member] = reclaimable
-            if next_step not in steps:
-                steps.append(next_step)
-    return steps, larger_rooms
+            larger_rooms[member] = reclaimable.room
+            is_own |= reclaimable.is_own
+            if reclaimable.step not in steps:
+                steps.append(reclaimable.step)
+    return steps, larger_rooms, is_own
 
 
 def _offer_fewer_copies(
@@ -241,7 +243,14 @@ def _is_data_moving(snapshot: Snapshot) -> bool:
     )
 
 
-def _step_to_reclaim(snapshot: Snapshot, member: Member, present_room: int) -> tuple[Step, int] | None:
+class _Reclaimable(NamedTuple):
+    step: Step
+    room: int
+    is_own: bool = False
+    """Whether Atoll's own old segments take the space."""
+
+
+def _step_to_reclaim(snapshot: Snapshot, member: Member, present_room: int) -> _Reclaimable | None:
     """How the member can get much more of its own disk than `present_room`, and its room then; None if it cannot."""
     info, disk = snapshot.info(member.id), snapshot.disks.of_member.get(member.id)
     if not disk or "disk_bytes" not in info or not snapshot.is_living(member.id):
@@ -251,14 +260,17 @@ def _step_to_reclaim(snapshot: Snapshot, member: Member, present_room: int) -> t
     )
     possible_room = _room_on_disk(int(MIN_USABLE_FRACTION * info["disk_bytes"])) // sharers
     if info.get("out_of_inodes"):
-        return step("free", machine=member.zone, path=disk["path"], purpose=FREE_INODES), possible_room
+        return _Reclaimable(
+            step("free", machine=member.zone, path=disk["path"], purpose=FREE_INODES), possible_room
+        )
     how = DELETE_SNAPSHOTS if _may_have_snapshots(snapshot, member) else MOVE_OTHER_FILES
     if present_room >= TARGET_FILL * possible_room:
         return None
     if 0 < capacity_of(info) < _physical_room(snapshot, member):  # `--capacity` is what limits the member
-        return step("raise_capacity", machine=member.zone), _physical_room(snapshot, member)
-    how = SEE_NOTE if held_by_old_segments(info) else how
-    return step("free", machine=member.zone, path=disk["path"], purpose=how), possible_room
+        return _Reclaimable(step("raise_capacity", machine=member.zone), _physical_room(snapshot, member))
+    is_own = bool(held_by_old_segments(info))
+    free = step("free", machine=member.zone, path=disk["path"], purpose=SEE_NOTE if is_own else how)
+    return _Reclaimable(free, possible_room, is_own)
 
 
 def _room_on_disk(disk_bytes: int) -> int:

@@ -12,7 +12,7 @@ def summarize(facts: Facts) -> Summary:
     answers = questions.answer_all(facts)
     title = title_of(facts, answers)
     remedies = todo.remedies(facts)
-    return {
+    summary: Summary = {
         "title": title.text,
         "told": subtitle_of(facts, title, answers),
         "look": title.severity,
@@ -22,3 +22,6 @@ def summarize(facts: Facts) -> Summary:
         "tolerance": questions.tolerance_text(facts),
         "advice": todo.advice_lines(facts, remedies),
     }
+    if resume := todo.resume_commands(facts):
+        summary["resume"] = resume
+    return summary

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from peer.base.remedies import BY_ITSELF, PAUSED
+from peer.base.remedies import BY_ITSELF, resume_repair
 from peer.base.reports.cluster_status import MAY_BE_LOST
 from peer.base.reports.records import Remedy
 from peer.base.words import with_verb
@@ -37,18 +37,24 @@ ROOT_CAUSES: Final = ("peer_down", "disk_read_only", "disk_slow", "encryption_ke
 
 def advice_lines(facts: Facts, todo: list[Remedy]) -> list[str]:
     """The remedies as lines to show. If the cluster is degraded but needs no help, the first line says to wait."""
-    # A drill names each worker, because resuming all of them would also send the real cluster's webhooks.
-    resume_each = [f"{PAUSED} {worker}" for worker in sorted(facts.paused_workers) if facts.is_drill]
+    resume = [resume_repair(command) for command in resume_commands(facts)]
     if facts.is_starting:
-        return [STARTING, *resume_each]
+        return [STARTING, *resume]
     lines = [entry["remedy"] for entry in todo]
     if "room" in facts.cluster and (for_space := facts.cluster["room"].get("remedy")):
         lines.append(for_space)
-    if facts.paused_workers:
-        lines += resume_each or [PAUSED]
+    if resume:
+        lines += resume
     elif _heals_by_itself(facts, todo):
         lines.insert(0, BY_ITSELF)
     return list(dict.fromkeys(lines))
+
+
+def resume_commands(facts: Facts) -> list[str]:
+    # A drill names each worker, because resuming all of them would also send the real cluster's webhooks.
+    if facts.is_drill:
+        return [f"atoll repair resume {worker}" for worker in sorted(facts.paused_workers)]
+    return ["atoll repair resume"] if facts.paused_workers and not facts.is_starting else []
 
 
 def _heals_by_itself(facts: Facts, todo: list[Remedy]) -> bool:

@@ -10,7 +10,7 @@ from __future__ import annotations
 from typing import Final
 
 from atoll.base.uncoded import CODER_WAITS
-from peer.base.reports.report import WorkerReport
+from peer.base.reports.report import CodingReport, WorkerReport
 from peer.health.status.capacity import forecast
 from peer.health.status.estimates import rough_duration
 from peer.health.status.members import Snapshot
@@ -21,6 +21,13 @@ CODER: Final = "coder"
 """The name of the background worker that recodes on each member."""
 USUAL_RATIO: Final = 2 / 3
 """The assumed bytes of data for each byte of fragments, if the code of these fragments is no longer known."""
+
+
+def coder_waits(coding: CodingReport | None, coder: WorkerReport) -> bool:
+    """`CodingReport.waits`, which peers of 0.36 send only as the first word of `last_error`."""
+    if coding and "waits" in coding:
+        return coding["waits"]
+    return CODER_WAITS.match(coder["last_error"]) is not None
 
 
 class Recoding:
@@ -130,8 +137,8 @@ class Recoding:
             return ""
         for member, coder in coders.items():
             if error := coder["last_error"]:
-                is_phrase_already = CODER_WAITS.match(error)  # such as "waits for ..."
-                return error if is_phrase_already else f"fails on {snapshot.describe([member])}: {error}"
+                waits = coder_waits(snapshot.coding(member), coder)
+                return error if waits else f"fails on {snapshot.describe([member])}: {error}"
         return ""
 
     def _coder_report(self, member: str) -> WorkerReport | None:

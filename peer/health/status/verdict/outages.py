@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from shlex import join
 
-from atoll.base.uncoded import NO_ROOM
 from peer.base.reports.steps import Step
 from peer.health.status.capacity.database_disks import database_disks
 from peer.health.status.disks import FORMER_DISK_REMARK
@@ -120,7 +119,7 @@ class Outage:
     def _steps_to_free_space(self) -> list[Step]:
         """The step for a disk that is too full for its peer to start; otherwise none."""
         disk = self._snapshot.disks.of_member[self._first.id] if self._is_listed_by_supervisor else None
-        if not disk or not NO_ROOM.search(disk["problem"]):
+        if not disk or not self._snapshot.disks.lacks_room_to_start(self._first.id):
             return []
         how = "a few MiB outside Atoll, or inodes, or delete snapshots; it then restarts within a minute"
         # The peer cannot report, but its siblings know if the disk that they share for their databases is full.

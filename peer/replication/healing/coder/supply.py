@@ -18,7 +18,7 @@ from peer.replication.fragments.coordinator import Failures
 from peer.replication.fragments.refer import Reference
 from peer.replication.healing.coder.forms import Form
 from peer.replication.healing.coder.misplaced import is_copies
-from peer.replication.healing.coder.turns import Recipient, RunState, Scheduler
+from peer.replication.healing.coder.turns import Obstacle, Recipient, RunState, Scheduler
 from peer.replication.replica import Replica
 from peer.storage.records import NAME_BYTES
 from ring.code import tolerated_losses
@@ -104,12 +104,13 @@ class Sender:
                 await self._convert(form, item, wanted, by_coder=finishes)
         except Corrupt:
             self._check_references(item)
-            item.state.why = (
-                f"chunk {item.name.hex()} is lost; what is left of it stays until its object is deleted"
+            item.state.why = Obstacle(
+                f"chunk {item.name.hex()} is lost; what is left of it stays until its object is deleted",
+                is_wait=False,
             )
             await self._note_missing(form, item)
         except AtollError as error:
-            item.state.why = str(error)
+            item.state.why = Obstacle(str(error), is_wait=False)
             await self._note_missing(form, item)
 
     async def confirm(self, form: Form, items: Sequence[Item]) -> None:
@@ -204,7 +205,7 @@ class Sender:
     def _is_refused(self, form: Form, item: Item, index: int) -> bool:
         target = self._recipient(form, item, index)
         if why := self._scheduler.refuses(target):
-            item.state.why, item.state.waits_for = why, target
+            item.state.why, item.state.waits_for = Obstacle(why), target
         return bool(why)
 
     def _note(self, form: Form, item: Item, took: Collection[int], failures: Failures, size: int) -> None:

@@ -12,6 +12,7 @@ from __future__ import annotations
 import math
 from collections import deque
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from atoll.base.backoff import Backoff
 from atoll.errors import AtollError, Full
@@ -33,6 +34,17 @@ Recipient = tuple[str, bool]
 """A member, and whether it owns the partition. A nearly full disk may take only what frees its copies."""
 
 
+class Obstacle(NamedTuple):
+    """What blocks a run, for operators."""
+
+    text: str = ""
+    is_wait: bool = True
+    """Whether the coder is held back, and does not fail. The text then begins with "waits"."""
+
+
+NO_OBSTACLE = Obstacle()
+
+
 @dataclass(slots=True)
 class RunState:
     """The coder's state in one run."""
@@ -43,8 +55,7 @@ class RunState:
     cursor: bytes = b""
     pause_s: float = 0.0
     """The last pause; 0 if anything was cleared since."""
-    why: str = ""
-    """What blocks this run, for operators."""
+    why: Obstacle = NO_OBSTACLE
     waits_for: Recipient | None = None
     missing: int = 0
     """How many of the chunks read so far are needed, but have too few fragments."""
@@ -69,13 +80,13 @@ class Scheduler:
         self._refusals: dict[Recipient, _Refusal] = {}
         self._situation: tuple[int, list[str]] | None = None
 
-    def why(self) -> str:
-        """Why some run cannot be finished; "" if that only takes time."""
+    def why(self) -> Obstacle:
+        """Why some run cannot be finished; NO_OBSTACLE if that only takes time."""
         for state in self._runs.values():
-            waits = state.why and (state.waits_for is None or state.waits_for in self._refusals)
+            waits = state.why.text and (state.waits_for is None or state.waits_for in self._refusals)
             if waits and state.run in self._misplaced.runs:
                 return state.why
-        return ""
+        return NO_OBSTACLE
 
     def missing(self) -> int:
         return sum(state.missing for state in self._runs.values() if state.run in self._misplaced.runs)
@@ -103,7 +114,7 @@ class Scheduler:
         """The next run of this round, with its last problem reset."""
         while self._round:
             if (state := self._round.popleft()).run in self._misplaced.runs:
-                state.why, state.waits_for = self._absence(state.run, form) or "", None
+                state.why, state.waits_for = Obstacle(self._absence(state.run, form) or ""), None
                 return state
         return None
 
@@ -134,7 +145,7 @@ class Scheduler:
         """While a place is absent, copies are safe and are not even read. Fragments may still need to be recoded."""
         absence = self._absence(state.run, form)
         state.rank, state.pause_s, state.waits_for = self._rank(state.run, form), 0.0, None
-        state.why = absence or ""
+        state.why = Obstacle(absence or "")
         if absence is not None and is_copies(state.run):
             state.due_s = math.inf
         else:

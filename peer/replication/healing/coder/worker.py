@@ -26,7 +26,7 @@ from peer.replication.garbage.orphans import ASK_S, MAX_REFERENCES
 from peer.replication.healing.coder.forms import Form, form_of
 from peer.replication.healing.coder.misplaced import Misplaced, run_of
 from peer.replication.healing.coder.supply import IsMissed, Item, Sender
-from peer.replication.healing.coder.turns import RunState, Scheduler
+from peer.replication.healing.coder.turns import NO_OBSTACLE, Obstacle, RunState, Scheduler
 from peer.replication.messages import ACK, Ack
 from peer.replication.replica import Replica
 from ring.hashing import partition_of
@@ -70,6 +70,7 @@ class Coder(Worker):
         self._step_bytes = min(max(floor_bytes // 4, MIN_STEP_BYTES), MAX_STEP_BYTES)
         self.misplaced = Misplaced(replica, rows, chunks.store, self.wake)
         self._scheduler = Scheduler(replica, self.misplaced)
+        self._obstacle = NO_OBSTACLE
         self._since_s: float | None = None
         self._soon: dict[bytes, None] = {}  # chunks that are probably in their final form
         self._sender = Sender(replica, chunks, self._scheduler, check_reference, is_missed)
@@ -119,6 +120,8 @@ class Coder(Worker):
         if epoch is None or not (epoch.has_fragments or self.misplaced.runs or self.misplaced.may_hold):
             return None
         moved = self.misplaced.total(copies=False)
+        # A step that raises replaces `last_error`, and leaves the obstacle of the step before it.
+        is_obstacle_current = bool(self.last_error) and self.last_error == self._obstacle.text
         return {
             "looked": self.misplaced.looked,
             "copy_bytes": self.misplaced.total(copies=True).bytes,
@@ -126,6 +129,7 @@ class Coder(Worker):
             "misplaced": moved.count,
             "data_bytes": self.misplaced.data_bytes,
             "held_bytes": fragments.held_bytes,
+            "waits": is_obstacle_current and self._obstacle.is_wait,
         }
 
     # --- Worker
@@ -177,7 +181,8 @@ class Coder(Worker):
                 self._scheduler.pause(state)
         if self.done > done_before and self._rows.cache.cold and self.queue() >= MANY:
             self.on_many()
-        self.last_error = self._scheduler.why()
+        self._obstacle = self._scheduler.why()
+        self.last_error = self._obstacle.text
         return busy or bool(states)
 
     # --- choosing
@@ -248,8 +253,8 @@ class Coder(Worker):
             item.confirmed = set.intersection(*islice(indexes, len(references)))
             item.lacking = set().union(*islice(lacking, len(references)))
             for member in form.places(item.partition) if reply.failures else ():
-                if member in reply.failures and not item.state.why:
-                    item.state.why = self._scheduler.failure(member, reply.failures[member])
+                if member in reply.failures and not item.state.why.text:
+                    item.state.why = Obstacle(self._scheduler.failure(member, reply.failures[member]))
 
     async def _repair_backs(self, form: Form, item: Item) -> None:
         """Learn the back pointers of damaged references from the places."""
@@ -259,7 +264,9 @@ class Coder(Worker):
                 item.backs |= {key: back for key, back in theirs if item.backs.get(key, b"") is None}
             if None not in item.backs.values():
                 return
-        item.state.why = "waits for the repair of a damaged reference; `atoll repair start scrub` begins it"
+        item.state.why = Obstacle(
+            "waits for the repair of a damaged reference; `atoll repair start scrub` begins it"
+        )
 
     # --- deleting
 

@@ -11,7 +11,6 @@ from unittest.mock import AsyncMock
 import pytest
 
 from atoll.errors import NotFound, Unavailable
-from peer.base.remedies import PAUSED
 from peer.gateway.api.operators.cluster import overview
 from peer.gateway.metrics.cluster import families
 from peer.health.status.cluster import ClusterView
@@ -557,10 +556,11 @@ def test_the_overview_carries_the_judgements_that_clients_show() -> None:
     assert [one["standing"]["word"] for one in told["nodes"]] == ["alive", "alive", "slow disk"]
     assert (told["summary"]["tolerance"], told["summary"]["advice"][-1]) == (
         "tolerates 1 failure now",
-        PAUSED,
+        "Repair is paused: atoll repair resume",
     )
     peers.states["two"] = "dead"
-    assert PAUSED not in asyncio.run(peers.view.overview())["summary"]["advice"], "its report is outdated"
+    summary = asyncio.run(peers.view.overview())["summary"]
+    assert "Repair is paused: atoll repair resume" not in summary["advice"], "its report is outdated"
 
 
 def test_only_operators_are_told_the_buckets_whose_deny_binds_more() -> None:

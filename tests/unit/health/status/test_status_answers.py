@@ -7,13 +7,16 @@ from unittest.mock import patch
 
 import pytest
 
-from peer.base.remedies import BY_ITSELF, PAUSED
+from peer.base.remedies import BY_ITSELF
 from peer.base.words import names
 from peer.health.status.faults.codes import REMEDIES, usual_remedy
 from peer.health.status.reasons import warnings_of
 from tests.support.status.machines import Machines
 from tests.support.status.sent import as_sent
 from tools.cli.cluster import checkup
+
+PAUSED = "Repair is paused: atoll repair resume"
+
 
 WHOLE = "Every object has its 3 copies."
 
@@ -212,6 +215,17 @@ def test_doctor_advises_to_wait_only_while_repair_runs(paused: bool, advice: str
         drill = as_sent(facts, is_drill=True, paused_workers=["hints", "scrub"])
         assert f"{PAUSED} hints; atoll repair resume scrub" in [one.remedy for one in checkup.health(drill)]
     assert finding.remedy == advice
+
+
+@pytest.mark.parametrize(
+    "other_parts", [{"advice": []}, {"advice": [PAUSED], "resume": None}], ids=["field", "0.36"]
+)
+def test_doctor_learns_of_a_pause_from_the_field_or_an_older_peer_s_advice(other_parts: dict) -> None:
+    sent = as_sent(cluster(codes=(("hints_dropped", "peer-2"),), tolerates=1), paused=True)
+    sent["summary"] = {key: part for key, part in (sent["summary"] | other_parts).items() if part is not None}
+    with patch.multiple(checkup.text, ring=lambda _: "", verdict=lambda _: ""):
+        _, finding = checkup.health(sent)
+    assert finding.remedy == PAUSED
 
 
 @pytest.mark.parametrize("silent_s", [0, 16])

@@ -254,6 +254,20 @@ def test_coders_that_all_stall_say_why_and_promise_no_end() -> None:
     assert summary["answers"][3]["answer"] == "Not yet"
 
 
+@pytest.mark.parametrize(
+    ("error", "waits", "shown"),
+    [
+        ("is held up", True, "coding is held up."),
+        ("waits in vain", False, "coding fails on m1: waits in vain."),
+    ],
+)
+def test_a_field_tells_a_coder_that_waits_from_one_that_fails(error: str, waits: bool, shown: str) -> None:
+    world, healing = unsettled(Machines(1, 1, 1, code="2+1")), misplaced(9, last_error=error)
+    healing["coding"] |= {"waits": waits}
+    world.healing = {"m1-1": healing}
+    assert world.told()["coding"]["message"].endswith(shown)
+
+
 def test_a_coder_that_is_held_up_loses_its_rate_within_seconds() -> None:
     clock, coder = Mock(return_value=0.0), Coder.__new__(Coder)
     Worker.__init__(coder, Mock(now=clock))

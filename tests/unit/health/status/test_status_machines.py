@@ -592,6 +592,14 @@ def test_a_disk_that_is_too_full_to_start_is_freed_first(counts: tuple[int, ...]
     assert world.told()["summary"]["todo"]["remedy"].startswith("Free space on /mnt/disk2 on m1 (a few MiB")
 
 
+@pytest.mark.parametrize(("problem", "no_room"), [("it has run out", True), ("the queue is full", False)])
+def test_a_field_says_that_a_disk_is_too_full_to_start(problem: str, no_room: bool) -> None:
+    world = Machines(2, 2, 2)
+    world.dead = {"m1-2"}
+    world.disk("m1", "/mnt/disk2", "member", world.member("m1-2").id, problem, "", {"no_room": no_room})
+    assert world.told()["summary"]["todo"]["remedy"].startswith("Free space") == no_room
+
+
 @pytest.mark.parametrize("code", ["", "2+2"])
 def test_if_only_one_machine_is_needed_every_sentence_names_it(code: str) -> None:
     told = Machines(4, 2, code=code).told()
