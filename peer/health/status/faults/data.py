@@ -72,6 +72,8 @@ class ObjectsDamaged(Fault):
 
     def own_advice(self) -> Advice:
         if self.may_be_old_disks:
+            # This must stay the only advice without steps: `atoll repair damaged` takes their absence for this case, and
+            # then says to try the original disks first.
             return _original_disks_first("run `atoll repair damaged`, which says how to restore the files")
         purpose = "list the damaged files, and restore them with the command that this prints"
         restore = step("run", purpose=purpose, command="atoll repair damaged")

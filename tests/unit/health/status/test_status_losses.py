@@ -7,15 +7,19 @@ from unittest.mock import Mock
 
 import pytest
 
+from peer.base.remedies import ORIGINAL_DISKS
 from tests.support.status.backups import NOW, S, report
 from tests.support.status.machines import Machines
 from tools.cli.cluster import checkup
 from tools.cli.cluster.repair import _repair_advice
 
 
-def cluster_with(started_s: float, first: dict[str, Any], second: dict[str, Any] | None = None) -> Any:
+def cluster_with(
+    started_s: float, first: dict[str, Any], second: dict[str, Any] | None = None, damaged_chunks: int = 0
+) -> Any:
     """The third of three machines started so long ago. `first` and `second` are what the others report."""
     world = Machines(1, 1, 1)
+    world.healing["m1-1"] = {"damaged": damaged_chunks}
     for name, uptime_s, more in ("m1-1", 9000, first), ("m2-1", 9000, second), ("m3-1", started_s, None):
         world.more[name] = {"process": {"uptime_s": uptime_s}, "wall_us": world.wall_us()} | (more or {})
     return world.told()
@@ -38,6 +42,18 @@ def test_damage_is_certain_only_if_it_was_checked_since_the_last_start(
     assert "`atoll repair damaged`" in summary["advice"][0], "the check may wait for a dead peer"
     client = Mock(cluster=lambda: Mock(raw=cluster), backups=list)
     assert ("delete none" in next(_repair_advice(client))) != is_certain
+
+
+@pytest.mark.parametrize("checked_s", [2.0, 6.0], ids=["checked since", "checked before"])
+@pytest.mark.parametrize("lacked_chunks", [True, False])
+def test_the_list_of_damage_names_the_original_disks_exactly_if_a_disk_may_be_an_old_one(
+    lacked_chunks: bool, checked_s: float
+) -> None:
+    """The command recognises that case by the absence of `steps`."""
+    losses = {"objects": 4, "checked_s": checked_s, "lacked_chunks": lacked_chunks}
+    cluster = cluster_with(5, {"losses": losses}, damaged_chunks=6)
+    client = Mock(cluster=lambda: Mock(raw=cluster), backups=list)
+    assert (ORIGINAL_DISKS in _repair_advice(client)) == lacked_chunks
 
 
 FOLLOWER = report(leads=False)
