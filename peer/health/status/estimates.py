@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 
-def share_text(part: int, total: int) -> str:
+def rough_share(part: int, total: int) -> str:
     """Words to put before "files" or "objects". They name no total, because the peers' counts include tombstones."""
     if part >= total:
         return "all"

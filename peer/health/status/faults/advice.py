@@ -80,6 +80,9 @@ _FOR_A_SERVICE: Final[dict[Action, str]] = {
     "recover": f"run {_STOP} on {{machine}}, then `sudo -u atoll {{command}}`, then {_START};"
     " the latest changes may be lost",
 }
+_FREE_FOR_A_BACKUP: Final = (
+    "enlarge {disk}, or move unrelated files off it; delete nothing in the backup's folder"
+)
 _REACHABLE: Final = (
     "first make {machine} reachable: restart Atoll there with the options that follow, and without --host."
     " Its clients then need https. Then "
@@ -88,7 +91,7 @@ _REACHABLE: Final = (
 INVITATION: Final = "atoll setup --invite | sudo atoll setup DIR... --from -"
 """The end of the command of an `add_machine` that brings all keys and options along."""
 _INVITED: Final = "add a machine, install Atoll on it, and run there: `{command}`"
-GO_ALONG: Final = (
+GIVE_SAME_OPTIONS: Final = (
     "Also give it the options and files that you use for the master key, alerts and certificates"
 )
 
@@ -115,25 +118,36 @@ def with_alternative(first: list[Step], case: str, second: list[Step]) -> list[S
 
 
 def _sentence(step: Step, program: str) -> str:
+    text = _template(step).format_map(_placeholders(step, program))
+    return f"If {step['otherwise']}, {text}." if "otherwise" in step else f"{text[0].upper()}{text[1:]}."
+
+
+def _template(step: Step) -> str:
+    action = step["do"]
+    if action == "free" and "backup" in step:
+        return _FREE_FOR_A_BACKUP
+    if action == "add_machine":
+        first = _REACHABLE if "machine" in step else ""
+        if step.get("command", "").endswith(INVITATION):
+            return first + _with_purpose(_INVITED, step)
+        return f"{first}{_with_purpose(_SENTENCES[action], step)}. {GIVE_SAME_OPTIONS}"
+    if action == "add_backup" and "command" in step:
+        return _SENTENCES["run"]
+    if step.get("service") and action in _FOR_A_SERVICE:
+        return _with_purpose(_FOR_A_SERVICE[action], step)
+    return _with_purpose(_SENTENCES[action], step)
+
+
+def _with_purpose(template: str, step: Step) -> str:
+    return template + " ({purpose})" if "purpose" in step and "{purpose}" not in template else template
+
+
+def _placeholders(step: Step, program: str) -> defaultdict[str, object]:
+    """The step's details, and the phrases made of them. A detail that the step lacks is empty."""
     words = defaultdict[str, object](str, step, program=program)
     disk = f"the disk of the backup {step['backup']}" if "backup" in step else step.get("path")
     words["disk"] = " on ".join(filter(None, (disk, step.get("machine"))))
     words["disks"] = "a disk" if step.get("count", 1) == 1 else f"{step['count']} disks"
     words["least"] = f" of at least {size_text(step['bytes'])}" if "bytes" in step else ""
     words["give"] = f"; then run `sudo install -d -o atoll {quote(step['path'])}`" if "path" in step else ""
-    invited = step.get("command", "").endswith(INVITATION)
-    sentence = _SENTENCES["run" if step["do"] == "add_backup" and "command" in step else step["do"]]
-    if step.get("service"):
-        sentence = _FOR_A_SERVICE.get(step["do"], sentence)
-    text = (_INVITED if invited else sentence).format_map(words)
-    if "purpose" in step and "{purpose}" not in sentence:
-        text += f" ({step['purpose']})"
-    if step["do"] == "add_machine" and not invited:
-        text += f". {GO_ALONG}"
-    if step["do"] == "add_machine" and "machine" in step:
-        text = _REACHABLE.format_map(words) + text
-    if step["do"] == "free" and "backup" in step:
-        text = (
-            f"enlarge {words['disk']}, or move unrelated files off it; delete nothing in the backup's folder"
-        )
-    return f"If {step['otherwise']}, {text}." if "otherwise" in step else f"{text[0].upper()}{text[1:]}."
+    return words

@@ -12,10 +12,13 @@ from peer.base.words import names
 
 
 class Headline(NamedTuple):
-    """How the title names a fault. Serious faults come first, and then those of the lower `rank`.
+    """How the title names a fault.
 
-    In `phrase`, {disk}, {machine} or {place} stand for the peers concerned, and {is} and {has} agree with their number.
-    Without a phrase, the title shows the fault's own statement.
+    Serious and minor faults are ranked apart: any serious fault hides all minor ones, whatever their ranks. Among faults of
+    one kind, the lower `rank` comes first.
+
+    `phrase` follows "Working, but ". In it, {disk}, {machine} or {place} stand for the peers concerned, and {is} and {has}
+    agree with their number. Without a phrase, the title shows the fault's own statement.
     """
 
     is_serious: bool
@@ -114,7 +117,7 @@ CODES: Final[Mapping[str, HealthCode]] = {
     ),
     "writes_wait": HealthCode(
         "Start all peers, so that the change of the ring can end, or cancel it with `atoll ring abort`.",
-        _serious(161, "Writes wait for a change of the ring"),
+        _serious(161, "writes wait for a change of the ring"),
     ),
     "too_few_peers": HealthCode("Add a disk, a machine or a peer."),
     "seats_vacant": HealthCode(

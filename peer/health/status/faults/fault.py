@@ -30,7 +30,11 @@ class Words(NamedTuple):
 
 
 class Fault(Struct, kw_only=True):
-    """A subclass names its health `code`, adds its figures as fields, and words them in `words`."""
+    """A subclass names its health `code`, adds its figures as fields, and words them in `words`.
+
+    Advice has two sources: a subclass overrides `own_advice`, and a rule may set `plan`. Whoever shows or judges a fault
+    reads `advice`, which chooses between them.
+    """
 
     code: ClassVar[str]
     node: str = ""
@@ -39,7 +43,7 @@ class Fault(Struct, kw_only=True):
     """The machine that the fault is about, as a whole or through one of its disks."""
     case: Case = ""
     plan: Advice | None = None
-    """Advice from a rule that knows more of the cluster than the fault does. It replaces `own_advice`."""
+    """Advice that a rule has worked out from the state of the whole cluster, which the fault does not know."""
     is_removable: bool = False
     """Whether the cluster can go on without this peer or machine, which is down."""
 
@@ -47,7 +51,7 @@ class Fault(Struct, kw_only=True):
         raise NotImplementedError
 
     def own_advice(self) -> Advice | None:
-        """The advice that follows from the figures; None if the usual remedy of the code fits."""
+        """Advice that follows from the fault's own fields, if any."""
         return None
 
     @property
@@ -61,10 +65,12 @@ class Fault(Struct, kw_only=True):
 
     @property
     def advice(self) -> Advice | None:
+        """The advice that applies. With None, status shows the usual remedy of the code."""
         return self.plan or self.own_advice()
 
     @property
     def steps(self) -> tuple[Step, ...]:
+        """The steps of `advice`; empty if there is no advice, or if it is a fixed text."""
         return advice.steps if (advice := self.advice) else ()
 
     @property

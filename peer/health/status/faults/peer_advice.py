@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from shlex import quote
 from typing import Final, Literal
 
-from peer.health.status.faults.advice import GO_ALONG, Advice
+from peer.health.status.faults.advice import GIVE_SAME_OPTIONS, Advice
 from peer.health.status.faults.codes import usual_remedy
 from peer.health.status.faults.peers import OldVersion
 
@@ -27,7 +27,7 @@ def start_again(name: str, *, removal: str = "", dev_peers: Sequence[str] = ()) 
 
 
 def start_or_replace(name: str, replace_command: str) -> Advice:
-    replace = f"If its disk is lost, start a new peer in its place: `{replace_command}`. {GO_ALONG}."
+    replace = f"If its disk is lost, start a new peer in its place: `{replace_command}`. {GIVE_SAME_OPTIONS}."
     return Advice(text=f"Start {name} again. {replace}")
 
 
@@ -80,4 +80,4 @@ ADD_DEV_PEER: Final = Advice(text="Start another peer: `atoll dev add`.")
 
 
 def start_another_peer(join_command: str) -> Advice:
-    return Advice(text=f"Start another peer: `{join_command}`. {GO_ALONG}.")
+    return Advice(text=f"Start another peer: `{join_command}`. {GIVE_SAME_OPTIONS}.")

@@ -34,8 +34,8 @@ class Cause(NamedTuple):
 def leading_causes(facts: Facts) -> list[Cause]:
     """The causes worth naming, the worst first. Serious causes hide all minor ones. Minor causes come from the warnings
     only if the cluster has no reason at all."""
-    harmless = PLANNED_CODES if facts.is_only_moving else CODES_WITHOUT_CAUSE
-    reasons = [reason for reason in facts.reasons if reason.code not in harmless]
+    unnamed = PLANNED_CODES if facts.is_only_moving else CODES_WITHOUT_CAUSE
+    reasons = [reason for reason in facts.reasons if reason.code not in unnamed]
     warnings = [
         warning
         for warning in facts.warnings

@@ -15,7 +15,7 @@ from peer.base.reports.cluster_status import MAY_BE_LOST
 from peer.base.reports.node_status import CAUTION, FINE, URGENT
 from peer.base.reports.records import Machines, Severity
 from peer.base.words import counted, names, with_verb
-from peer.health.status.estimates import rounded_duration, share_text
+from peer.health.status.estimates import rough_share, rounded_duration
 from peer.health.status.faults.disks import UnusableDisk
 from peer.health.status.faults.services import Restoring
 from peer.health.status.faults.tolerance import MirrorComparing
@@ -166,7 +166,7 @@ def _state_of_copies(facts: Facts) -> str:
     redundancy = facts.cluster["redundancy"]
     if facts.has_fragments or not redundancy["lacking"]:
         return "all files can be read"
-    files = f"{share_text(redundancy['lacking'], redundancy['objects'])} files"
+    files = f"{rough_share(redundancy['lacking'], redundancy['objects'])} files"
     if redundancy.get("moving"):
         return f"{files} are being moved, and keep their old copies meanwhile"
     if gaps := redundancy.get("besides_moving"):

@@ -52,6 +52,9 @@ def _working(remark: str, cause: Cause | None = None) -> Title:
 
 
 def _outage_text(facts: Facts) -> str:
+    """The order differs from that of `questions._can_work`, which says what clients notice: refused certificates stop all
+    of them, so they come first there. The title names the gravest fault. So unavailable data comes before certificates,
+    and writes that do fail come before requests that only may."""
     if facts.is_starting:
         return "Starting, and not yet available"
     if facts.is_unavailable:

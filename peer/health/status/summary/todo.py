@@ -82,8 +82,9 @@ def remedies(facts: Facts) -> list[Remedy]:
     entries: list[Remedy] = []
     for group in sorted(groups.values(), key=lambda group: _urgency(facts, group[0])):
         entry = _entry(facts, group)
-        duplicates = (other for other in entries if other.get("steps") == entry["steps"])
-        if "steps" in entry and (earlier := next(duplicates, None)):
+        steps = entry.get("steps")
+        earlier = next((other for other in entries if other.get("steps") == steps), None)
+        if steps and earlier:
             earlier["nodes"] = list(dict.fromkeys(earlier["nodes"] + entry["nodes"]))
         else:
             entries.append(entry)

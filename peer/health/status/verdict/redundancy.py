@@ -20,7 +20,7 @@ from peer.base.reports import records
 from peer.base.reports.node_status import full_database_disk
 from peer.base.reports.report import WorkerReport
 from peer.base.words import counted, listed, names
-from peer.health.status.estimates import rough_duration, share_text
+from peer.health.status.estimates import rough_duration, rough_share
 from peer.health.status.members import Snapshot
 from peer.health.status.placement.ringview import RingView
 from peer.health.status.reasons import read_only
@@ -378,7 +378,7 @@ class Redundancy:
     def _objects_text(self, lacking: int) -> str:
         if not self.objects or not lacking:  # the number is unknown, or rounds to 0
             return "Some objects"
-        return f"{share_text(lacking, self.objects).capitalize()} objects"
+        return f"{rough_share(lacking, self.objects).capitalize()} objects"
 
     def _time_left_text(self, left_s: float | None, members: Collection[str]) -> str:
         """The end of a sentence: why these members make no progress, or else the remaining time."""

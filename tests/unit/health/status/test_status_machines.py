@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from atoll.errors import NotFound
 from peer.base.reports.records import Cluster
-from peer.health.status.faults.advice import GO_ALONG
+from peer.health.status.faults.advice import GIVE_SAME_OPTIONS
 from peer.health.status.members import TLS
 from peer.health.status.timeline.health_journal import HealthJournal
 from ring.changes import drained, joined, joint_of, removed
@@ -286,7 +286,7 @@ def test_a_further_machine_is_told_to_use_tls_if_the_others_do() -> None:
     plain = world.get
     world.get = lambda member: replace(plain(member), flags=frozenset([TLS]))
     assert world.told()["summary"]["todo"]["remedy"].endswith(
-        "--cluster-key-file FILE --tls auto`. " + GO_ALONG + "."
+        "--cluster-key-file FILE --tls auto`. " + GIVE_SAME_OPTIONS + "."
     )
 
 
