@@ -125,9 +125,11 @@ class Objects:
     def __init__(
         self, replica: Replica, chunks: Chunks, pool: BufferPool, inline_max: int = INLINE_MAX,
         garbage: GarbageSink | None = None, masters: Masters | None = None, work: Work = here,
-        budget: Budget = PLENTY, *, checks: ClusterChecks, quotas: Quotas | None,
+        budget: Budget = PLENTY, *, checks: ClusterChecks, quotas: Quotas | None, founding: bool,
     ) -> None:  # fmt: skip
-        self.keys = BucketKeys(replica, chunks, pool, garbage, masters or Masters(), checks.find_obstacle)
+        self.keys = BucketKeys(
+            replica, chunks, pool, garbage, masters or Masters(), checks.find_obstacle, founding=founding
+        )
         self.buckets = Buckets(replica, self.keys)
         self.settings = Settings(replica, self.buckets)
         self.rights = Rights(replica, self.buckets, self.settings)

@@ -446,7 +446,7 @@ def _epochs_in(replies: Iterable[list[Any] | BaseException]) -> Iterator[Epoch]:
 
 async def admit(
     replica: Replica, ring: Epoch, peers: Dialer, gossip: Membership | None, message: Join, reply: Reply[EpochOk],
-    forgot: Callable[[str], None] = lambda member: None,
+    *, forgot: Callable[[str], None],
 ) -> None:  # fmt: skip
     """Change the ring to admit peers that know the cluster key, in the places of the dead members that the message
     names.

@@ -39,7 +39,7 @@ from peer.services.notifications.targets import Targets
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LayerOptions:
-    """The keys and periods of an `ObjectLayer`, and its ways out of the cluster. `Backups` and `Accounts` say more."""
+    """What an `ObjectLayer` needs besides its `Core`: keys, intervals, and access to backup targets and mail servers."""
 
     masters: Masters
     sealer: Sealer
@@ -52,10 +52,15 @@ class LayerOptions:
     spool: Path | None = None
     on_data_disk: Callable[[Path], bool]
     is_stuck: Callable[[str], bool]
+    """Whether a member cannot store the newest epoch. The others refuse its requests, so it must not lead a backup."""
     stamps: memoryview | None
+    """Counters in shared memory, by which the peers of a machine invalidate each other's cached account records. None
+    for a peer that runs on its own."""
     accounts: AccountOptions = field(default_factory=AccountOptions)
     carrier: MailTransport | None = None
+    """Sends mails; None if that is not configured."""
     hook: Hook | None = None
+    """Sends one-time codes in another way, such as SMS; None if that is not configured."""
     inline_max: int = INLINE_MAX
 
 
@@ -86,8 +91,8 @@ class ObjectLayer:
             devices.budget,
             checks=options.checks,
             quotas=accounts.quotas,
+            founding=meta.load(rows, FOUNDER_KEY) is not None,
         )
-        objects.keys.founding = meta.load(rows, FOUNDER_KEY) is not None
         self.upkeep = Upkeep(replica, rows, objects, pass_every_s=options.upkeep_every_s, day_s=options.day_s)
         self.damage_search = DamageSearch(replica, rows, core.chunks, core.healing, objects.damage)
         self.widened = Widened(replica, objects)
@@ -115,7 +120,7 @@ class ObjectLayer:
             identify_file=identity_of,
         )
         self._system_workers: list[Worker] = [self.upkeep, sweep, self.sender, self.damage_search]
-        """They may use every bucket."""
+        """The workers that run as the system (`as_system`), which has access to the buckets of all tenants."""
 
         core.healing.workers.expect(*self._system_workers, self.backups.worker, accounts.counting)
         core.before_admission.append(self._refuse_while_founding)

@@ -90,7 +90,7 @@ def optional_wires(kind: ast.ClassDef) -> Iterator[str]:
         declared += [(argument.arg, argument.annotation, default) for argument, default in pairs]
     for name, annotation, default in declared:
         is_empty = isinstance(default, ast.Name) and default.id in ("tuple", "list", "dict", "bool", "int")
-        if is_function(annotation) and (is_empty or isinstance(default, ast.Lambda)):
+        if isinstance(default, ast.Lambda) or (is_empty and is_function(annotation)):
             yield name
 
 
@@ -106,6 +106,7 @@ def test_no_part_waits_for_a_later_assignment() -> None:
 
 def test_the_parts_of_a_peer_have_no_wire_that_can_be_left_out() -> None:
     """Make the argument required. Simulators and tests pass a stand-in by name."""
+    assert_none(set(BUILDERS) - sources("peer", "gossip").keys())  # `tree_of` takes a missing file for empty
     built = [
         kind
         for file in BUILDERS

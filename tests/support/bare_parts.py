@@ -19,7 +19,8 @@ from tools.lab.sim.machine.stand_ins import checks_by_gossip
 
 def bare_objects(replica: Replica, *arguments: Any, **options: Any) -> Objects:
     """Without status, and by default without quotas."""
-    return Objects(replica, *arguments, checks=checks_by_gossip(replica), **{"quotas": None, **options})
+    options = {"quotas": None, "founding": False, **options}
+    return Objects(replica, *arguments, checks=checks_by_gossip(replica), **options)
 
 
 def bare_storage(*arguments: Any, **options: Any) -> Storage:

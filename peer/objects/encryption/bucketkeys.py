@@ -113,7 +113,7 @@ class Policy(NamedTuple):
 class BucketKeys:
     def __init__(
         self, replica: Replica, chunks: Chunks, pool: BufferPool, garbage: GarbageSink | None, masters: Masters,
-        find_obstacle: Callable[[str], Awaitable[str]],
+        find_obstacle: Callable[[str], Awaitable[str]], *, founding: bool,
     ) -> None:  # fmt: skip
         self.masters = masters
         self.lacking = b""
@@ -121,7 +121,7 @@ class BucketKeys:
         self._affects = "some"
         self.checked = ""
         """`backfill.checked_mark`, which upkeep sets; "" while plain versions may be left."""
-        self.founding = False
+        self.founding = founding
         """Whether the cluster was created with master keys, so that its first policy encrypts new buckets."""
         self._find_obstacle = find_obstacle
         self._obstacle = ""

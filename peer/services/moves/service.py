@@ -79,7 +79,7 @@ class Mover:
         rows: RowStore,
         objects: Objects,
         accounts: Accounts,
-        on_file: OnFile = lambda *_: None,
+        on_file: OnFile,
     ) -> None:
         self._replica, self._env = replica, replica.env
         self._own = OwnRows(replica, rows)

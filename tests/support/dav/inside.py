@@ -47,7 +47,7 @@ class InsideDav:
         if self.ports:
             accounts = accounts_of(peer)
             objects = bare_objects(peer.replica, store.chunks, store.pool, quotas=accounts.quotas)
-        mover = Mover(peer.replica, peer.rows, objects, accounts)
+        mover = Mover(peer.replica, peer.rows, objects, accounts, on_file=lambda *_: None)
         peer.env.spawn(mover.watch())
         others: Any = dict.fromkeys(_ABSENT.split()) | {
             "endpoints": SimpleNamespace(origins=[f"http://{HOST}"])

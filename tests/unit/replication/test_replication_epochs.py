@@ -256,7 +256,15 @@ def test_founding_or_joining_on_a_full_disk_fails_with_advice_and_can_be_repeate
 
             async def call_address(self, host: str, port: int, message: Any, deadline_s: float) -> Any:
                 future = world.loop.create_future()
-                await admit(a.replica, a.replica.epoch, seed, None, decode(message), future.set_result)
+                await admit(
+                    a.replica,
+                    a.replica.epoch,
+                    seed,
+                    None,
+                    decode(message),
+                    future.set_result,
+                    forgot=lambda _: None,
+                )
                 return await future
 
         b.disk.full = True

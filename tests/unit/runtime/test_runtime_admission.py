@@ -49,7 +49,15 @@ async def ask(
     answer: asyncio.Future[tuple[Any, ...]] = asyncio.get_running_loop().create_future()
     message = Join(0, JOIN_LEVEL, one, former, again)
     gossip: Any = around
-    await admit(through.replica, through.replica.epoch, gossip, gossip, message, answer.set_result)
+    await admit(
+        through.replica,
+        through.replica.epoch,
+        gossip,
+        gossip,
+        message,
+        answer.set_result,
+        forgot=lambda _: None,
+    )
     return await answer
 
 
@@ -182,10 +190,14 @@ def test_a_replaced_disk_returns_only_if_it_is_put_back_in_the_place_of_its_succ
         back = replace(successor, id=member(9).id) if is_same_place else member(9)
         around, answers = Surroundings(there=successor_answers), []
         message = Join(0, JOIN_LEVEL, back, original.id, True)
-        await admit(a.replica, a.replica.epoch, around, around, message, answers.append)
+        await admit(
+            a.replica, a.replica.epoch, around, around, message, answers.append, forgot=lambda _: None
+        )
         if is_admitted:
             assert ids(Epoch.decode(answers[0][1])) == [a.id, b.id, back.id]
-            await admit(a.replica, a.replica.epoch, around, around, message, answers.append)
+            await admit(
+                a.replica, a.replica.epoch, around, around, message, answers.append, forgot=lambda _: None
+            )
             assert answers[1] == answers[0], "asked again, after a lost answer"
         else:
             assert "was removed from the cluster on request" in answers[0][2]
@@ -228,7 +240,7 @@ def test_no_member_is_replaced_while_its_partitions_lack_a_majority(both: bool, 
         around: Any = Surroundings(silent=() if both else (e.id,))
         d.crash()
         e.crash()
-        await admit(a.replica, before, around, around, message, answers.append)
+        await admit(a.replica, before, around, around, message, answers.append, forgot=lambda _: None)
         assert answers[0][:2] == (FAILED, "ServiceUnavailable") and "lost their majority" in answers[0][2]
         assert a.replica.epoch is before
 
@@ -246,7 +258,9 @@ def test_several_disks_join_and_replace_in_one_change() -> None:
         c.crash()
         for there in (True, False, False):
             around: Any = Surroundings(there=there)
-            await admit(a.replica, a.replica.epoch, around, around, message, answers.append)
+            await admit(
+                a.replica, a.replica.epoch, around, around, message, answers.append, forgot=lambda _: None
+            )
         assert answers[0][:2] == (FAILED, "StillAlive") and answers[1] == answers[2]
         epoch = Epoch.decode(answers[1][1])
         assert epoch.number == before.number + 1 and ids(epoch) == [member(n).id for n in (1, 2, 7, 8, 9)]
@@ -264,7 +278,9 @@ def test_a_disk_replaces_the_copy_of_it_that_has_rejoined_meanwhile() -> None:
         async def comes_back(as_member: Any, around: Any) -> Any:
             answers: list[Any] = []
             message = Join(0, JOIN_LEVEL, as_member, "f" * 16, True)
-            await admit(a.replica, a.replica.epoch, around, around, message, answers.append)
+            await admit(
+                a.replica, a.replica.epoch, around, around, message, answers.append, forgot=lambda _: None
+            )
             return answers[0]
 
         original = replace(c.member, id=member(9).id)

@@ -309,7 +309,10 @@ class MachineWorld(Run):
             self.story.safeguards["found at a later port"] += machine.member_at(PORT) is None
             seed = _Seed(self, disk.id, ring.cluster_id)
             machine.env.spawn(
-                admit(cast(Replica, seed), ring, cast(Peers, seed), None, record, reply), "admission"
+                admit(
+                    cast(Replica, seed), ring, cast(Peers, seed), None, record, reply, forgot=lambda _: None
+                ),
+                "admission",
             )
             return None
         return reply((messages.OK, ring.encode()))
