@@ -41,12 +41,11 @@ def workers(data: object) -> Workers:
     named: list[Worker] = [
         {"standing": unknown, **worker} for worker in record["workers"] if worker["worker"]
     ]
-    return {"kinds": [], **record, "workers": named}
+    return {**record, "workers": named}
 
 
 def views(data: object) -> Views:
-    record: Views = _read("Views", data)
-    return {"opinion": NO_OPINION, **record}
+    return cast("Views", _read("Views", data))
 
 
 def ring(data: object) -> Ring:
@@ -116,6 +115,8 @@ def _empty(name: str, kind: Any) -> object:
         return True  # a peer counts only if it is known to be up
     if name == "word":
         return "unknown"
+    if name == "opinion":
+        return NO_OPINION  # the page always needs a sentence, also before the first answer
     if is_typeddict(kind):
         return _repaired_record({}, kind)
     if type(None) in get_args(kind):

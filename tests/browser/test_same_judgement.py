@@ -113,9 +113,9 @@ def standings_of(state: Any) -> list[tuple[str, str]]:
     return [(one["standing"]["word"], one["standing"]["look"]) for one in state["nodes"]]
 
 
-VIEWS: Any = opinions.with_opinion({"members": [], "views": []})
+VIEWS: Any = opinions.with_opinion([], [])
 VIEWS["opinion"]["sentences"] = ["peer-3 is in two minds"]
-REPAIR: Any = with_states({"workers": [{"worker": "scrub", "node": node(1), "state": "idle"}], "failed": []})  # type: ignore[typeddict-item]
+REPAIR: Any = with_states([{"worker": "scrub", "node": node(1), "state": "idle"}], [])  # type: ignore[typeddict-item]
 REPAIR["kinds"][0] |= {"word": "dozing", "look": "mind", "left_s": 42.0, "held_by": "Waits for the night."}
 
 

@@ -21,18 +21,16 @@ from tui.commands.actions import ACTIONS, impact, outcome, refusal, title
 from tui.model import Peer, cluster_of
 
 REPAIR = with_states(
-    {
-        "failed": [],
-        "workers": [
-            {
-                "worker": "hints",
-                "node": {"id": f"{2:016x}", "name": "peer-2"},
-                "state": "paused",
-                "queue": 12,
-            },
-            {"worker": "scrub", "node": {"id": f"{3:016x}", "name": "peer-3"}, "state": "idle", "queue": 1},
-        ],
-    }
+    [
+        {
+            "worker": "hints",
+            "node": {"id": f"{2:016x}", "name": "peer-2"},
+            "state": "paused",
+            "queue": 12,
+        },
+        {"worker": "scrub", "node": {"id": f"{3:016x}", "name": "peer-3"}, "state": "idle", "queue": 1},
+    ],
+    [],
 )
 
 

@@ -38,7 +38,7 @@ WHOLE = {"whole": True, "lacking": 0, "message": "Every object has its 3 copies.
 def repair(*states: str, worker: str = "hints", **changes: Any) -> dict[str, Any]:
     """The answer of GET /v1/cluster/workers with one worker for each of `states`."""
     one = {"worker": worker, "node": {"id": "1", "name": "peer-1"}, "queue": 0, "left_s": None}
-    return with_states({"workers": [one | {"state": state} | changes for state in states], "failed": []})
+    return with_states([one | {"state": state} | changes for state in states], [])
 
 
 def rates(**values: Any) -> Event:

@@ -79,20 +79,18 @@ def log_of(name: str, message: str) -> Event:
 REPAIR = Event(
     "repair",
     with_states(
-        {
-            "failed": [],
-            "workers": [
-                {
-                    "worker": "hints",
-                    "node": {"id": f"{2:016x}"},
-                    "state": "busy",
-                    "queue": 7,
-                    "rate": 3.5,
-                    "left_s": 2.0,
-                },
-                {"worker": "scrub", "node": {"id": f"{1:016x}"}, "state": "idle", "queue": 99},
-            ],
-        }
+        [
+            {
+                "worker": "hints",
+                "node": {"id": f"{2:016x}"},
+                "state": "busy",
+                "queue": 7,
+                "rate": 3.5,
+                "left_s": 2.0,
+            },
+            {"worker": "scrub", "node": {"id": f"{1:016x}"}, "state": "idle", "queue": 99},
+        ],
+        [],
     ),
 )
 

@@ -65,15 +65,13 @@ def workers(peers: int = 3, silent: tuple[int, ...] = (), kinds: int = 2) -> dic
         told.append(worker("anti-entropy", number, **(FAILING if number == 3 else {})))
         told += [worker(f"other-{kind}", number) for kind in range(kinds)]
     return with_states(
-        {
-            "workers": [one for one in told if int(one["node"]["id"], 16) not in silent],
-            "failed": [{"node": f"peer-{number}", "message": "it did not answer"} for number in silent],
-        }
+        [one for one in told if int(one["node"]["id"], 16) not in silent],
+        [{"node": f"peer-{number}", "message": "it did not answer"} for number in silent],
     )
 
 
 def sent(*reports: Any) -> Any:
-    return repair_of(with_states({"workers": list(reports), "failed": []}))
+    return repair_of(with_states(list(reports), []))
 
 
 class Commands:
@@ -81,9 +79,7 @@ class Commands:
 
     def __init__(self, answer: dict[str, Any] | None = None, error: AtollError | None = None) -> None:
         self.asked: list[tuple[Any, ...]] = []
-        self._answer = answer or with_states(
-            {"workers": [worker("hints", 1), worker("hints", 2)], "failed": []}
-        )
+        self._answer = answer or with_states([worker("hints", 1), worker("hints", 2)], [])
         self._error = error
 
     async def command_workers(
@@ -412,9 +408,7 @@ def test_a_small_terminal_shows_and_selects_the_work_that_begins_after_a_death()
 
     async def story(app: TopApp, pilot: Pilot[None]) -> None:
         await pilot.press("5")
-        await tell(
-            app, pilot, Event("repair", with_states({"workers": [worker("other-0", 1)], "failed": []}))
-        )
+        await tell(app, pilot, Event("repair", with_states([worker("other-0", 1)], [])))
         await tell(app, pilot, *healing_events()[1:], Event("repair", workers(4, silent=(1,))))
         text = screen(app).partition("Workers")[2]
         assert "1 busy" in text and "1 failing" in text, screen(app)

@@ -49,7 +49,7 @@ def views(count: int, believes: dict[int, dict[int, str] | None], **heard: Any) 
                 "heard_s": heard.get(f"peer_{number}", {}),
             }
         )
-    return with_opinion({"members": [{"id": one["id"], "name": one["name"]} for one in told], "views": told})
+    return with_opinion([{"id": one["id"], "name": one["name"]} for one in told], told)
 
 
 def said(told: dict[str, Any]) -> tuple[bool | None, str]:

@@ -932,7 +932,7 @@ class Views(TypedDict):
     members: list[Member]
     views: list[View]
     """The view of each member, including the one that answers."""
-    opinion: NotRequired[Opinion]
+    opinion: Opinion
 
 
 # --- workers
@@ -993,7 +993,7 @@ class Work(WorkStanding):
 class Workers(TypedDict):
     workers: list[Worker]
     failed: list[Failure]
-    kinds: NotRequired[list[Work]]
+    kinds: list[Work]
     bytes_per_s: NotRequired[Count]
     """The limit on each machine's background traffic with other machines. Absent if there is none."""
     unlimited: NotRequired[list[str]]

@@ -362,9 +362,7 @@ class ClusterView:
                     "heard_s": report.get("heard_s"),
                 }
             )
-        return opinions.with_opinion(  # adds a text on whether the peers agree
-            {"members": [{"id": member.id, "name": member.name} for member in members], "views": views}
-        )
+        return opinions.with_opinion([{"id": member.id, "name": member.name} for member in members], views)
 
     def epochs(self) -> list[records.PastEpoch]:
         """Summaries of the last epochs that this peer has used, oldest first. Raises Corrupt if one is damaged."""

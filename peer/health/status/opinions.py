@@ -26,9 +26,9 @@ if TYPE_CHECKING:
 SENTENCES_MOST: Final = 4
 
 
-def with_opinion(views: Views) -> Views:
-    """Add the result of the comparison (`opinion`)."""
-    return {**views, "opinion": _compare(views["members"], views["views"])}
+def with_opinion(members: list[Member], views: list[View]) -> Views:
+    """The record of these views, with the result of their comparison."""
+    return {"members": members, "views": views, "opinion": _compare(members, views)}
 
 
 def _compare(members: Sequence[Member], views: Sequence[View]) -> Opinion:

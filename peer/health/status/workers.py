@@ -65,7 +65,7 @@ class WorkersView:
             for member in self._members()
             if member.id not in infos
         ]
-        answer = with_states({"workers": workers, "failed": failed})
+        answer = with_states(workers, failed)
         if limit := self._replica.throttle.bandwidth.bytes_per_s:
             limits = {member: info.get("healing", {}).get("bytes_per_s") for member, info in infos.items()}
             unlimited = [member.name for member in self._members() if limits.get(member.id, limit) != limit]
@@ -88,7 +88,7 @@ class WorkersView:
         ]
         if not poll.oks:
             raise Unavailable(f"no peer has stored the limit ({poll.summary()}); try again")
-        answer = with_states({"workers": [], "failed": failed})
+        answer = with_states([], failed)
         if bytes_per_s:
             answer["bytes_per_s"] = bytes_per_s
         return answer
@@ -124,7 +124,7 @@ class WorkersView:
             for member in members
             if member.id not in replies
         ]
-        return with_states({"workers": workers, "failed": failed})
+        return with_states(workers, failed)
 
     async def _names_on_any_peer(self, worker: str) -> list[str]:
         """The workers that a name or ALL stands for. Some run only on some peers, such as `adoption` and `compaction`."""
@@ -172,13 +172,11 @@ class WorkersView:
         return reply(Items([status.to_map() for status in self._workers.statuses() if status.name in names]))
 
 
-def with_states(answer: records.Workers) -> records.Workers:
-    """Add each worker's state (`standing`) and the summary by kind."""
-    workers: list[records.Worker] = [
-        {"standing": standing_of([worker]), **worker} for worker in answer["workers"]
-    ]
+def with_states(reported: Sequence[records.Worker], failed: list[records.Failure]) -> records.Workers:
+    """The record of these workers, with the state of each (`standing`) and the summary by kind."""
+    workers: list[records.Worker] = [{**worker, "standing": standing_of([worker])} for worker in reported]
     by_kind: dict[str, list[records.Worker]] = {}
     for worker in workers:
         by_kind.setdefault(worker["worker"], []).append(worker)
-    kinds = [kind_of(group, answer["failed"]) for group in by_kind.values()]
-    return {"kinds": kinds, **answer, "workers": workers}
+    kinds = [kind_of(group, failed) for group in by_kind.values()]
+    return {"kinds": kinds, "workers": workers, "failed": failed}

@@ -302,12 +302,13 @@ class FakePeer:
                 }
             )
         if path.startswith("/v1/cluster/workers"):
-            return web.json_response(with_states(store.workers(request, path)))
+            answer = store.workers(request, path)
+            return web.json_response(answer | with_states(answer["workers"], answer["failed"]))
         if path == "/v1/cluster/views":
             views = [
                 {**member, "answers": True, "believes": store.believes, "heard_s": {}} for member in members
             ]
-            return web.json_response(with_opinion({"members": members, "views": views}))
+            return web.json_response(with_opinion(members, views))
         if path == "/v1/cluster/epochs":
             names = [node["name"] for node in nodes]
             return web.json_response({"epochs": [epoch | {"members": names, "replicas": store.replicas}]})

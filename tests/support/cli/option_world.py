@@ -378,7 +378,7 @@ def _answer(path: str, body: bytes | None) -> dict[str, Any]:
     if last == "moves":
         return {"shares": []}
     if last == "views":
-        return with_opinion({"members": [], "views": []})
+        return with_opinion([], [])
     if last in ("workers", "epochs"):
         return {last: [], "members": []}
     if last == "rewind":

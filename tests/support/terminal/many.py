@@ -68,12 +68,12 @@ def story(peers: int, seconds: int, seed: int = 1) -> Iterator[Told]:
         yield (
             float(second),
             "views",
-            with_opinion({"members": members, "views": [view(one, gone, rng) for one in nodes]}),
+            with_opinion(members, [view(one, gone, rng) for one in nodes]),
         )
         yield (
             float(second),
             "repair",
-            with_states({"workers": [w for one in nodes for w in workers(one, rng)], "failed": []}),
+            with_states([w for one in nodes for w in workers(one, rng)], []),
         )
         yield float(second), "requests", requests(nodes, rng, second)
         peer = rng.choice(members)

@@ -17,7 +17,7 @@ def worker(peer: str, state: str = "idle", **figures: Any) -> Any:
 
 def kind(*workers: Any, silent: str = "") -> Any:
     failed: Any = [{"node": peer, "message": "it did not answer"} for peer in silent]
-    (found,) = with_states({"workers": list(workers), "failed": failed})["kinds"]
+    (found,) = with_states(list(workers), failed)["kinds"]
     return found
 
 
