@@ -149,6 +149,7 @@ def assemble(
     budget = Budget(memory_bytes(), 1 if shared is None else shared.disks)
     masters = masters_of(config)
     keyring = Keyring(lambda: masters.keys)
+    # Check the key files before the database is opened, and give a new peer the DIR/cluster.key that `ClusterKeys` reads.
     cluster_keys(config, directory, keyring)
     stale_log.settle(directory.path)
     last_mark = watermark.read(directory.segments_path)

@@ -229,7 +229,8 @@ class Core:
     def heard(self, member: str, state: str, boot: int, epoch: tuple[int, int]) -> None:
         """Take gossip's news of another member. If it knows a newer `epoch`, fetch that in the background."""
         self.healing.heard(member, state, boot)
-        tag = epoch[0] << 40 | epoch[1]
+        generation, number = epoch
+        tag = generation << 40 | number  # one integer that orders epochs, packed as in `epochs.tag_of`
         if tag > self.replica.tag:
             self.env.spawn(self.replica.epochs.catch_up(tag, member), "catch up")
 

@@ -157,28 +157,38 @@ class Peer:
 
     async def prepare(self, before: Epoch | None, newest: Epoch) -> None:
         config, parts = self._config, self._parts
+        is_founding = config.found and not is_initialised(config.data)  # until the identity files are written
         await self._watermark.begin()
         if before is not None and _keys_of(newest) != _keys_of(self._replica.epoch):
             with suppress(Full, ReadOnly):  # a full disk still serves reads
                 await self._replica.epochs.install(newest)  # before the ports open to the former key (ROOT-1)
         if not self._has_marked_lost:
             await parts.segments.census.keep_newest()
-        if config.found and not is_initialised(config.data) and self._bucket_keys.masters.fingerprints:
+        if is_founding and self._bucket_keys.masters.fingerprints:
             await self._replica.identity.confirm(lambda: self._replica.epoch)
             await self._bucket_keys.set_policy(True)
+        await self._check_keys(before)
+        self._write_identity_files(is_founding)
+        self._bucket_keys.check_own_copy(OwnRows(self._replica, parts.disk.rows))
+
+    async def _check_keys(self, before: Epoch | None) -> None:
+        """Raise StartupError if `--join` points to another cluster, or if this peer lacks the cluster key in use."""
+        config, parts = self._config, self._parts
         if before is not None:
             may_lag = parts.connections.book.latest() if before.key_record else []
             await join.check_seeds(config, before.cluster_id, parts.connections.peers, may_lag)
         if error := parts.cluster_keys.missing():
             raise error
+
+    def _write_identity_files(self, is_founding: bool) -> None:
+        """A founder also prints how to go on."""
+        config, parts = self._config, self._parts
         opened, key = self._replica.open_root(self._replica.epoch), parts.cluster_keys.sealing_key
-        has_founded = config.found and not is_initialised(config.data)
         write_files(self._directory, config, self.me, opened, key)
-        if has_founded and parts.ports.shared_api is None:  # `atoll serve` gives its own advice
+        if is_founding and parts.ports.shared_api is None:  # `atoll serve` gives its own advice
             print(next_steps(config, opened.cluster_id), flush=True)
         if parts.ports.shared_api is not None and self._directory.read_json(ROOT_FILE) is None:
             write_root_key(self._directory, opened, key)  # every disk of `atoll serve` has it
-        self._bucket_keys.check_own_copy(OwnRows(self._replica, parts.disk.rows))
 
     async def serve(self) -> None:
         config, parts = self._config, self._parts
