@@ -47,8 +47,7 @@ class Damage:
 
     def _change_state(self, name: bytes, state: int, extent: Extent, done: Ended) -> None:
         key = self._index.key_of(name)
-        for listener in self._index.before_change:
-            listener(key)
+        self._index.announce_change(key)
         # Puts must wait until this is durable, or they would count damaged bytes as a copy (CHUNK-2).
         self._index.lock(name)
 
@@ -71,8 +70,7 @@ class Damage:
                 return done()
             with contextlib.suppress(Corrupt, Unavailable):
                 if not self._index.is_locked(name) and self._index.find(name) == extent:
-                    for listener in self._index.before_change:
-                        listener(key)
+                    self._index.announce_change(key)
                     writes = [*self._index.writes_beside(new), self._row(key, LIVE, new)]
                     self._index.lock(name, extent)
                     return self._rows.commit(writes, partial(committed, new))
@@ -103,8 +101,7 @@ class Damage:
 
         def committed(error: AtollError | None) -> None:
             self._index.changes += 1
-            for listener in self._index.on_write:
-                listener(self._index.tables.chunks, key)
+            self._index.note_write(self._index.tables.chunks, key)
             self._index.held_bytes += extent.length if error is None else 0
             if error is None and state == LOST:
                 self._index.damaged -= 1

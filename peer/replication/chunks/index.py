@@ -78,6 +78,8 @@ class ChunkIndex:
         self.on_write: list[Callable[[str, bytes], None]] = []
         """Called after a commit with a row whose status as garbage may have changed: a reference that was written, or a
         chunk that lost a reference, was adopted or was deleted."""
+        self.on_touch: list[Callable[[bytes, bool], None]] = []
+        """Called with (chunk key, whether it gained a reference) after a commit that wrote or dropped references."""
         self.before_change: list[Callable[[bytes], None]] = []
         """Called with a chunk's key before a commit is queued that replaces or deletes its row. May raise like `find`."""
         self.beside_chunk: list[Callable[[Extent], list[Write]]] = []
@@ -101,6 +103,19 @@ class ChunkIndex:
     def note_change(self, key: bytes) -> None:
         for listener in self.on_change:
             listener(key)
+
+    def announce_change(self, key: bytes) -> None:
+        """May raise like `find`."""
+        for listener in self.before_change:
+            listener(key)
+
+    def note_write(self, table: str, key: bytes) -> None:
+        for listener in self.on_write:
+            listener(table, key)
+
+    def note_touch(self, key: bytes, has_gained: bool) -> None:
+        for listener in self.on_touch:
+            listener(key, has_gained)
 
     def writes_beside(self, extent: Extent) -> list[Write]:
         return [write for source in self.beside_chunk for write in source(extent)]

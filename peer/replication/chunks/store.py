@@ -124,8 +124,6 @@ class ChunkStore(ChunkIndex):
         self.peek = disk.peek
         self.on_reference: list[Callable[[bytes], None]] = []
         """Called with the key of each new reference row (chunk key + attempt), once it is durable."""
-        self.on_touch: list[Callable[[bytes, bool], None]] = []
-        """Called with (chunk key, whether it gained a reference) after a commit that wrote or dropped references."""
         self.before_drop: list[Callable[[bytes], Callable[[], None]]] = []
         """Called with the key of a reference that counts as a copy (`references`) before its deletion is queued. Each
         returns the function to call once the deletion is durable."""
@@ -298,8 +296,7 @@ class ChunkStore(ChunkIndex):
         try:
             (state, old_extent), is_new = self.state_of(name), self._is_new(key + attempt)
             if state not in (0, LIVE):
-                for listener in self.before_change:
-                    listener(key)
+                self.announce_change(key)
             writes: list[Any] = [] if state == LIVE else self.writes_beside(extent)
         except (Corrupt, Unavailable) as error:
             refused = error
@@ -442,10 +439,8 @@ class ChunkStore(ChunkIndex):
                         for on_reference in self.on_reference:
                             on_reference(key)
                 if error is None:
-                    for on_touch in self.on_touch:
-                        on_touch(chunk, is_new)
-                    for on_write in self.on_write:
-                        on_write(self.tables.refs, key)
+                    self.note_touch(chunk, is_new)
+                    self.note_write(self.tables.refs, key)
             done(error)
 
         rows: list[Write] = [(self.tables.refs, key, encode_reference(key, backs[key])) for key in references]
@@ -709,10 +704,8 @@ class ChunkStore(ChunkIndex):
                 for key in existing:
                     on_dropped[key]()
                 for chunk in dict.fromkeys(key[: self.name_end] for key in existing):
-                    for on_touch in self.on_touch:
-                        on_touch(chunk, False)
-                    for on_write in self.on_write:
-                        on_write(self.tables.chunks, chunk)
+                    self.note_touch(chunk, False)
+                    self.note_write(self.tables.chunks, chunk)
             for resume in [resume for key in existing for resume in self._dropping.pop(key, ())]:
                 resume()
             done(error)
@@ -783,8 +776,7 @@ class ChunkStore(ChunkIndex):
     ) -> None:  # fmt: skip
         """Commit `writes`, which must delete the chunk's row, then release the extent. See `remove` for `done`."""
         name = chunk[2:]
-        for listener in self.before_change:
-            listener(chunk)
+        self.announce_change(chunk)
         self.lock(name, extent)
 
         def committed(error: AtollError | None) -> None:
@@ -793,8 +785,7 @@ class ChunkStore(ChunkIndex):
                 self.damaged -= state in (QUARANTINED, LOST)
                 self.counts["removed"] += 1
                 self.counts["removed_bytes"] += freed
-                for on_write in self.on_write:
-                    on_write(self.tables.chunks, chunk)
+                self.note_write(self.tables.chunks, chunk)
                 if extent is not None and freed:
                     self._release(extent)
                 if len(writes) > 1:  # references were deleted with it
