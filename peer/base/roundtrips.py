@@ -1,4 +1,4 @@
-"""The round trip to each member on an idle line.
+"""The round trip to each member on an idle link.
 
 Connections that are opened anyway supply the samples, as the kernel timed them, so a busy process adds nothing. A queue
 can only add time, so the least of the recent samples counts. An uplink can be full for days, so the time of a far member
@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection
 from typing import Final
 
 FAR_S: Final = 0.005
-"""A member with a longer round trip is *far*: behind an internet line, which may be slow, and not on the LAN."""
+"""A member with a longer round trip is *far*: behind an internet link, which may be slow, and not on the LAN."""
 QUEUE_S: Final = 2.0
 """What queues may add to a round trip to a far member: a second in the uplink at each end."""
 MAX_GRACE_S: Final = 2 * QUEUE_S

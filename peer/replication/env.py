@@ -88,7 +88,7 @@ class Network(Protocol):
         """Whether a connection with another member is open."""
 
     def round_trip_s(self, member_id: str) -> float:
-        """The last known round trip to a member on an idle line; 0 if there is none. It is called for every request."""
+        """The last known round trip to a member on an idle link; 0 if there is none. It is called for every request."""
 
     def readable_level(self, member_id: str) -> int:
         """The highest format level that another member has announced in gossip, even if it is dead; 0 if unknown."""

@@ -102,7 +102,7 @@ class Kit(msgspec.Struct, rename="kebab", omit_defaults=True, forbid_unknown_fie
     earlier_keys: list[str] = []
     """Keys that have been replaced, as NAME=KEY."""
     drill: bool = False
-    """Whether this is a drill's kit. It is written as a comment, because version 0.24.0 rejects unknown fields."""
+    """Whether this is a drill's kit. The file has it as a comment (`_DRILL_NOTICE`), not as a field."""
 
     @property
     def is_invitation(self) -> bool:

@@ -350,7 +350,7 @@ class Report(TypedDict, total=False):
     lossy: dict[str, float]
     """By living member, the part of that member's packets that do not arrive, if it is large."""
     round_trips_s: dict[str, float]
-    """The round trip on an idle line to one member of each zone; of many, the longest."""
+    """The round trip on an idle link to one member of each zone; of many, the longest."""
     forgetful: list[str]
     """Members that lost their databases and asked to be admitted anew."""
     rolled_back: list[str]

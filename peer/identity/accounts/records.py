@@ -497,7 +497,7 @@ class Link(NamedTuple):
         return updated(self, {MOVING: moving})
 
     def ended(self, now_us: int) -> Link:
-        """The link once its files are gone. It also expires, which is what earlier peers and the sweep go by."""
+        """The link once its files are gone. It also expires, which is what the sweep goes by."""
         assert self.moving is not None
         noted = self.noting(self.moving._replace(until_us=self.until_us))
         return noted._replace(until_us=min(self.until_us or now_us, now_us))

@@ -79,7 +79,7 @@ class ProbeResult(NamedTuple):
 
 
 def padding_bytes(padded: Padded, segment_bytes: int, *, is_far: bool) -> int:
-    """`segment_bytes` fill one packet. On a far, full line more can time out, which must not count as a cut."""
+    """`segment_bytes` fill one packet. On a far, congested link more can time out, which must not count as a cut."""
     if padded == "strict" or (padded == "both" and not is_far):
         return max(segment_bytes, min(CHECK_PACKETS * segment_bytes, CHECK_BYTES))
     return 0 if padded == "nothing" else segment_bytes
@@ -211,7 +211,7 @@ class Links:
         )
         check.has_failed, check.ended_s = not has_passed, time.monotonic()
         if not has_passed:
-            link.wants_timing = True  # the line may have become slower
+            link.wants_timing = True  # the link may have become slower
             self.check_soon(member)
 
     async def _carries_data(self, member: str, link: _Link) -> bool:
@@ -313,7 +313,7 @@ class Links:
                     if not (link.wants_check or link.wants_timing):  # asked for during this probe
                         break
                 else:
-                    # A full line can lose one probe, which must not count as a cut however long it took.
+                    # A congested link can lose one probe, which must not count as a cut however long it took.
                     link.failing_s += max(took_s if link.failing_s else min(took_s, PROBE_S), EVERY_S)
                     # A quick failure is a refusal, and no sign of lost packets.
                     link.stalls = link.stalls + 1 if padding and took_s > deadline_s / 2 else 0

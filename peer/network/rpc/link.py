@@ -11,7 +11,7 @@ all calls together, so a call has no timer.
         requests") and no request is open in either direction. So replacing a link loses no call.
     LINK-5  Calls in flight, unanswered requests and queued bytes are bounded. Beyond the bounds calls fail at once
         (Unavailable), and a peer that sends requests but reads no replies is disconnected.
-    LINK-6  On a line to a far machine, deadlines are extended by the time that its queues take at present (`grace_s`),
+    LINK-6  On a link to a far machine, deadlines are extended by the time that its queues take at present (`grace_s`),
         unless the owner forbids it.
 """
 

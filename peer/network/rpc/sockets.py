@@ -43,7 +43,7 @@ def tune(sock: socket.socket) -> None:
 
 
 def grace_s(sock: socket.socket) -> float:
-    """How long the present queues of a line, and a packet that is sent again, may delay an answer; 0 on a LAN."""
+    """How long the present queues of a link, and a packet that is sent again, may delay an answer; 0 on a LAN."""
     times = tcp_info(sock)
     return min(3 * times.present_s + 4 * times.deviation_s, MAX_GRACE_S) if times.least_s > FAR_S else 0.0
 
@@ -151,7 +151,7 @@ async def connect(
     The caller must close the socket. Names are resolved at each call. If a key is refused, the next of `keys` is tried.
 
     Raises Refused, ProtocolError or Unavailable. `timeout_s` covers look-up, connection and handshake, to which a slow
-    line adds its round trips.
+    link adds its round trips.
     """
     where = address_text(*address)
 

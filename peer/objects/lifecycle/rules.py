@@ -144,11 +144,11 @@ class Lifecycle:
         return bytes(msgpack.packb([_FORMAT, self.to_map(), self.source]))
 
     @staticmethod
-    def decode(content: bytes, day_s: float = DAY_S) -> Lifecycle:
+    def decode(content: bytes) -> Lifecycle:
         try:
             version, document, source = msgpack.unpackb(content)
             assert version == _FORMAT and type(source) is str
-            return Lifecycle(Lifecycle.parse(document, new=False).rules, source, day_s)
+            return Lifecycle(Lifecycle.parse(document, new=False).rules, source)
         except (ValueError, TypeError, AssertionError, Invalid) as error:
             raise Corrupt(
                 f"the lifecycle rules of a bucket cannot be read ({error}); set them again"

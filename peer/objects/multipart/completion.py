@@ -254,9 +254,8 @@ class Completion:
             return result.head
         # Another request was first, or the key has changed since. If the object is gone, answer with what it was.
         made = await self.follow_up(lambda known: made_by(self.writes, known, self.key, self.upload))
-        if (
-            made is not None and made.etag != etag
-        ):  # COMPLETE-5: 0.35 may have left a try that it made of other parts
+        # 0.35 may have left a try that it made of other parts (COMPLETE-5).
+        if made is not None and made.etag != etag:
             raise no_such_upload()
         return made or result.head._replace(upload=b"")
 

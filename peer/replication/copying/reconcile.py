@@ -34,7 +34,7 @@ from peer.replication.quorum import Send, ask
 from peer.replication.record import Array
 
 ASK_S, FAR_ASK_S = 5.0, 30.0
-"""The deadline of one request; and of one to a far member, whose answer shares a slow line with chunks."""
+"""The deadline of one request; and of one to a far member, whose answer shares a slow link with chunks."""
 PARTITIONS_MOST = 512  # in one COPY_DIGESTS message
 PARTITIONS_AT_ONCE = 4  # compared in parallel
 LIST_MOST = 1_000  # rows read for one COPY_LIST answer
@@ -257,7 +257,7 @@ class Copies:
         is_paused: Callable[[], bool] = lambda: False,
         occasion: Occasion = "regular",
     ) -> Pulled:
-        """As `pull`, but the caller must confirm the result (COPY-5). On a slow line a pull can take hours, so there it
+        """As `pull`, but the caller must confirm the result (COPY-5). On a slow link a pull can take hours, so there it
         waits between two pages while `is_paused`."""
         dataset = self._datasets[number]
         pulled = Pulled(len(partitions), is_paused=is_paused, occasion=occasion)

@@ -2,7 +2,7 @@
 quota.
 
 DROP-1  Such a link shows nothing of its folder, and no answer depends on the names in it. Its token is longer than those
-    of other links, so older versions, which would open the link for reading, reject the token.
+    of other links.
 DROP-2  A guest never replaces a file, nor takes the name of a folder or of a deleted file that can be restored. The
     guest's file gets a random suffix instead, even if the name is taken during the upload.
 """

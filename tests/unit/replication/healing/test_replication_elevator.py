@@ -129,10 +129,10 @@ def test_a_pass_needs_no_scratch_file(
 
 
 @pytest.mark.parametrize("seed", range(few(4, 100)))
-def test_no_record_is_skipped_when_room_and_software_change_with_restarts(
+def test_no_record_is_skipped_when_room_and_cursor_change_with_restarts(
     simulate: Callable, seed: int
 ) -> None:
-    """Goal (SCRUB-2). Earlier software reads the rows from the cursor on, and stores a plain key."""
+    """Goal (SCRUB-2), also if the stored cursor is a plain key, up to which the rows have been read in order."""
 
     async def scenario(disk: Disk) -> None:
         rng, notes = random.Random(seed), disk.store.peer.replica.notes
