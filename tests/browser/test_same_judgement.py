@@ -17,7 +17,6 @@ from playwright.sync_api import Page
 from textual.pilot import Pilot
 
 from atoll.client import Event
-from peer.base.remedies import PAUSED
 from peer.health.status import opinions
 from peer.health.status.faults.services import RestoreStopped
 from peer.health.status.workers import with_states
@@ -101,7 +100,7 @@ def states() -> list[Any]:
 def words_of(state: Any) -> list[str]:
     """The four answers, what to do first, and whether healing is paused."""
     summary = state["summary"]
-    paused = [line for line in summary["advice"] if line == PAUSED]
+    paused = [line for line in summary["advice"] if line.startswith("Repair is paused")]
     return [
         *(f"{one['question']} {one['answer']}" for one in summary["answers"]),
         summary["advice"][0],
