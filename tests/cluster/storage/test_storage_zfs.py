@@ -59,8 +59,8 @@ def zfs(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None
 
 
 @contextmanager
-def started(path: Path, *named: tuple[bytes, Extent]) -> Iterator[ChunkFiles]:
-    with closing(ChunkFiles(path, options=OPTIONS, fatal=unexpected, may_sum=lambda: True)) as files:
+def started(path: Path, *named: tuple[bytes, Extent], may_sum: bool = True) -> Iterator[ChunkFiles]:
+    with closing(ChunkFiles(path, options=OPTIONS, fatal=unexpected, may_sum=lambda: may_sum)) as files:
         files.open(named, lambda *lost: unexpected(f"lost {lost}"))
         yield files
 
@@ -73,9 +73,11 @@ def store(files: ChunkFiles, data: bytes) -> tuple[bytes, Extent]:
     return name, extent
 
 
-def test_a_chunk_that_ends_in_zeros_survives_a_restart(tmp_path: Path) -> None:
+@pytest.mark.parametrize("may_sum", [False, True])
+def test_a_chunk_that_ends_in_zeros_survives_a_restart(tmp_path: Path, may_sum: bool) -> None:
+    """Goal: also in a stored record without block sums, which then ends in those zeros."""
     data = b"an image of a disk".ljust(5 * BLOCK, b"\0")
-    with started(tmp_path) as files:
+    with started(tmp_path, may_sum=may_sum) as files:
         name, extent = store(files, data)
     with started(tmp_path, (name, extent)) as files:
         buffer = Buffer(MIB)

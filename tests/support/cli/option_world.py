@@ -395,7 +395,7 @@ def _answer(path: str, body: bytes | None) -> dict[str, Any]:
         ring = tui_canned.ring()
         return ring | {"epoch": {"generation": 1, "number": 3, "kind": "joint"}, "before": ring["owners"]}
     if route.startswith("/v1/cluster"):
-        return tui_canned.node(1) | tui_canned.cluster() | {"sealed": 1}
+        return tui_canned.node(1) | tui_canned.cluster() | {"sealed": 1, "redundancy": {"message": ""}}
     return RECORD | ({last: LISTS[last]} if last in LISTS else {"events": []})
 
 

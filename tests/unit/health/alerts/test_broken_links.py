@@ -19,6 +19,8 @@ PACKETS = ("tcp", "connecting", "large")
 NOTICE_S = 5
 """Until the first probe fails; about as long as gossip needs to suspect a dead machine."""
 SOON_S = NOTICE_S + DUE_S + 3 * TIMES.poll_interval_s
+MISSED_S = (WATCHER_TIMEOUT_POLLS + 1) * TIMES.poll_interval_s
+"""If only the watcher's own probes fail, the others poll once they miss its polls."""
 
 
 @pytest.fixture(autouse=True, scope="module")
@@ -55,9 +57,7 @@ def test_a_watcher_with_a_broken_network_causes_one_alert_in_time_and_one_all_cl
     async def scenario(site: AlertPeers) -> None:
         site.refused = set() if reaches_receiver else {site.first}
         await break_links(site, [(0, other, packets) for other in range(1, count)])
-        # If only the watcher's own probes fail, the others poll once they miss its polls.
-        late_s = (WATCHER_TIMEOUT_POLLS + 1) * TIMES.poll_interval_s if packets == "connecting" else 0
-        await asyncio.sleep(SOON_S + late_s)
+        await asyncio.sleep(SOON_S + (MISSED_S if packets == "connecting" else 0))
         assert site.told == [("a", True)] and open_faults(site) == {"degraded", "link_down", "cut_off"}
         await asyncio.sleep(DUE_S)
         site.faults, site.refused = [], set()
@@ -96,7 +96,8 @@ def test_a_degraded_cluster_alerts_if_any_peer_reaches_the_receiver(
         site.refused = {peer for rank, peer in enumerate(site.peers.values()) if rank in refused}
         await break_links(site, [(*ends, packets) for ends, packets in links])
         retries_s = sum(TIMES.retry.pause_s(turn) + TIMES.alert_after_s for turn in range(len(refused)))
-        await asyncio.sleep(SOON_S + retries_s)
+        is_watcher_cut_off = all(((0, other), "connecting") in links for other in range(1, count))
+        await asyncio.sleep(SOON_S + retries_s + (MISSED_S if is_watcher_cut_off else 0))
         assert "degraded" in open_faults(site)
         if not refused and not all(peer.view.is_cut_off() for peer in site.peers.values()):
             assert sum("degraded" in message.begun for message in site.messages) == 1
