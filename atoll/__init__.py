@@ -9,8 +9,6 @@
 The client is imported when one of its names is first used, because most commands and peers need only a part of it.
 """
 
-from __future__ import annotations
-
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 

@@ -4,8 +4,6 @@ The program's packages have common names, such as `peer` and `tools`. So the whe
 only the command looks for them. It looks there first, so that it never takes a user's module for one of its own.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 from pathlib import Path

@@ -23,8 +23,6 @@ Each has a `code` (the API's error code), the HTTP `status` of its answer, `stat
 unknown), and `retry` (whether a retry may help).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Self
 

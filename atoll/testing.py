@@ -4,8 +4,6 @@ The peers run below a supervisor process, `tools.dev.supervisor`, which describe
 process imports none of the server's packages, because it may have its own of the same names.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -3,8 +3,6 @@
 Everything is built from a copy of the files that git tracks, so nothing that lies around in the checkout is shipped.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

@@ -6,8 +6,6 @@ with a Nack, when the member has to refute an accusation, and when its own proce
 it.
 """
 
-from __future__ import annotations
-
 
 class Awareness:
     """A score from 0 (healthy) to `most`."""

@@ -4,8 +4,6 @@ Newer news about a member replace older news about it. So the queue has at most 
 more than `most`. Each message is sent a limited number of times and then removed.
 """
 
-from __future__ import annotations
-
 # No message is shorter, so with less room the search ends.
 _LEAST_BYTES = 24
 # Among news that were sent equally often, the search ends after so many in a row that are too long for the room left.

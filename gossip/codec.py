@@ -7,8 +7,6 @@ Two software versions can share a cluster: the version comes first, new fields a
 unknown kind are skipped and counted. Any malformed input raises Malformed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final
 

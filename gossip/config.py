@@ -1,7 +1,5 @@
 """Every number of the failure detector, with its reason. The defaults are those of memberlist for a LAN."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Errors for bytes received from the network. Mistakes of the caller raise ValueError instead."""
 
-from __future__ import annotations
-
 
 class GossipError(Exception):
     """Bytes from the network that cannot be used. They have changed nothing."""

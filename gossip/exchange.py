@@ -10,8 +10,6 @@ One request, one reply, both msgpack, over a link that is already encrypted and 
 Wrong bytes raise Malformed, or Stranger if they are from another cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any, Final, NamedTuple
 

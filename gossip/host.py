@@ -1,7 +1,5 @@
 """The interface through which the parts of the state machine use `swim.Swim`, its only implementation."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol

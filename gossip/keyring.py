@@ -11,8 +11,6 @@ A member seals with the first key of its keyring and opens with any. So the clus
 every member the keys [old, new], then [new, old], then [new].
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections import OrderedDict
 from collections.abc import Callable, Sequence

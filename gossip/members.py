@@ -12,8 +12,6 @@ A member makes its record itself. Records are ordered by their own (boot, incarn
 an accusation may arrive before the record that it is about.
 """
 
-from __future__ import annotations
-
 from math import inf
 
 from gossip.config import Config

@@ -4,8 +4,6 @@ They are NamedTuples because these are made in a third of the time of a dataclas
 under heavy loss exchange half a million claims a second.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from gossip.record import Record

@@ -14,8 +14,6 @@ Without TCP and at a loss of p per datagram, a probe of a healthy member fails w
 (1 - (1-p)^2) * (1 - (1-p)^4)^3, because a direct probe takes two datagrams, and one through a relay takes four.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from gossip.codec import SEQUENCE_MAX, encode

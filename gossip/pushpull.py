@@ -6,8 +6,6 @@ network partition find each other. After a long pause of its process it asks at 
 socket may be stale.
 """
 
-from __future__ import annotations
-
 from gossip.errors import Malformed
 from gossip.exchange import (
     PROBE,

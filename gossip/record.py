@@ -6,8 +6,6 @@ begins at 0 with each start. As `boot` comes first, the record of a restarted me
 it, even that it is dead.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import lru_cache
 

@@ -5,8 +5,6 @@ SWIM probes in rounds, each in a new random order, so that every member is probe
 random member of the rest to the boundary, and moves the boundary behind it. Over a round this shuffles the list.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Protocol
 

@@ -4,8 +4,6 @@ A single accuser may be the faulty one, so the accused has the longest time whil
 independent accuser shortens the time, logarithmically, down to the shortest.
 """
 
-from __future__ import annotations
-
 import math
 
 

@@ -6,8 +6,6 @@ would accuse healthy members. So the clock stops during a pause: if the earliest
 time since the last event does not count. That moves every deadline by the length of the pause.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable
 from typing import Any

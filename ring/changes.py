@@ -19,8 +19,6 @@ SEAT-5  An epoch that changes or drops seats is `unsettled`, and so are those af
     misplaced fragments may be the dead ones.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import replace

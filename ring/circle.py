@@ -4,8 +4,6 @@ The source is Karger et al., "Consistent Hashing and Random Trees" (1997), with 
 proportion to capacity as in Dynamo (2007, §6.2, strategy 1 for the tokens and 3 for the partitions).
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator
 from functools import lru_cache

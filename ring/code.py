@@ -1,7 +1,5 @@
 """An erasure code: k data fragments and m parity fragments, of which any k restore a chunk."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 

@@ -11,8 +11,6 @@ Members and zones are represented by their indexes in ascending order of id or n
 order.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import pairwise, product

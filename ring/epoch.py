@@ -17,8 +17,6 @@ Version 2 is written only for an epoch that has a code or is unsettled. It alway
 Version 3 is written only after the cluster key was replaced. It has the fields of version 2, then the key's record.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence

@@ -30,8 +30,6 @@ EVICT-9  Unless an operator has set the time, a whole machine is given FAR_AFTER
     dead disks the usual time, from then on.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass

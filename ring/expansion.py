@@ -1,7 +1,5 @@
 """Suggests new disks for a full ring. Uses fair shares, because placing a table is too slow for `atoll status`."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """From a placement key to its partition, by MurmurHash3."""
 
-from __future__ import annotations
-
 import mmh3
 
 MIN_PARTITION_POWER = 8

@@ -4,8 +4,6 @@ The epoch carries the ring's level, which the ring raises by itself (`peer.repli
 is read, and only FLOOR and READS are written. Nothing may be stored that needs a higher level than the epoch's.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 

@@ -1,7 +1,5 @@
 """A member of the cluster as the ring sees it: identity, addresses, failure domain, capacity."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass

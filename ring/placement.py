@@ -21,8 +21,6 @@ from a balanced table, RING-2 holds after one step. RING-3 does, too, in all but
 replicas of the same partition would have to move. Then a member is one or two partitions off until the next step.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from fractions import Fraction

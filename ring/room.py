@@ -1,7 +1,5 @@
 """Checks whether members have the capacity for their shares of the data."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from fractions import Fraction
 

@@ -13,8 +13,6 @@ SEAT-3 to SEAT-5 are in `changes`. Layout of `Seats.encode()`, big-endian:
     for each partition: k + m holders by index, u16 each; 0xFFFF is a vacant seat
 """
 
-from __future__ import annotations
-
 import struct
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence

@@ -18,8 +18,6 @@ are lost together. The shares are computed by water-filling, in exact fractions.
 rises for all members. The share of a member stops growing at 1 (SHARE-1), and a zone stays within its bounds (SHARE-2).
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from fractions import Fraction

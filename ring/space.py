@@ -7,8 +7,6 @@ LOSS-2  Five replicas are offered where a ring with a code then survives the los
     there are several. They are only ever offered: the operator sets them.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass

@@ -7,8 +7,6 @@ Layout of `Table.encode()`, big-endian. It has no checksum, as a peer's rows and
     for each partition: min(replicas, member count) member indexes, u16 each, in preference order
 """
 
-from __future__ import annotations
-
 import struct
 import sys
 from array import array

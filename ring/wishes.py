@@ -1,7 +1,5 @@
 """Parses and applies an operator's choice of erasure code: `auto`, `4+2` or `off`."""
 
-from __future__ import annotations
-
 import re
 
 from ring.changes import refuse_code, with_code

@@ -5,8 +5,6 @@ SPREAD-1  A chunk's copies are acknowledged only if they fill a majority of the 
     While members join, the others alone must do that for the old table, as an abort removes the joining ones.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import lru_cache

@@ -5,8 +5,6 @@ sooner after an event that is `URGENT`. It sends no requests by itself: what the
 `source.client()`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterable, Sequence

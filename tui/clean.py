@@ -5,8 +5,6 @@ CLEAN-2  Two names that differ are written differently: in a name a backslash is
 CLEAN-3  `NoControls` filters every line once more before it is drawn, in case a page did not clean its text.
 """
 
-from __future__ import annotations
-
 from rich.cells import cell_len
 from rich.segment import Segment
 from textual.color import Color

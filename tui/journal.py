@@ -1,7 +1,5 @@
 """The peers' journal entries and this program's own messages, ordered by time and bounded in number."""
 
-from __future__ import annotations
-
 import re
 from bisect import insort
 from collections.abc import Iterator, Mapping

@@ -4,8 +4,6 @@ What was not reported is shown as a dash or as unknown, never as zero or as heal
 peer must not make the cluster look better than it is.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """The base of every page: a container that shows a `State` and can be filtered and copied."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import ClassVar, cast
 

@@ -1,7 +1,5 @@
 """The pages by their keys. All but the first are imported when they are opened, so that the first frame appears sooner."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from pkgutil import resolve_name

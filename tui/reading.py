@@ -4,8 +4,6 @@ A missing or invalid field becomes None where the record allows that. Otherwise 
 state becomes "unknown". An invalid number or boolean is left out, never taken as zero: read it with `get`.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import cache
 from math import isfinite

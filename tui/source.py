@@ -4,8 +4,6 @@ A source also provides the public client for what the user does: looking up keys
 fails, that client continues at another one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import ssl

@@ -6,8 +6,6 @@ VIEW-2  `reported_at` is when a peer last confirmed what it had reported (`reque
 VIEW-3  Everything that grows has a bound: the journal, the history, the failures of an outage.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """What the terminal can show."""
 
-from __future__ import annotations
-
 import locale
 import os
 import sys

@@ -1,7 +1,5 @@
 """What pages, dialogs and the command palette may ask of the app that shows them (`tui.app.TopApp`)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from textual.app import App

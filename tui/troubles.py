@@ -4,8 +4,6 @@ Errors that a peer answers with are handled where they occur. What arrives here 
 program. Textual informs only the widget that started the worker, so each widget that starts workers has this base.
 """
 
-from __future__ import annotations
-
 from typing import cast
 
 from textual.dom import DOMNode

@@ -1,7 +1,5 @@
 """Hosts, their ports, networks, and the names in certificates."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 import socket

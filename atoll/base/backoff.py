@@ -1,7 +1,5 @@
 """Pauses that grow while something keeps failing."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator
 from typing import NamedTuple

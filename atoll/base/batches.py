@@ -1,7 +1,5 @@
 """The limits of a batch, which is one request that puts or gets many small objects. Peers and clients share them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 MSGPACK = "application/vnd.msgpack"

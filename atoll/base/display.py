@@ -1,7 +1,5 @@
 """Sizes and untrusted text, as messages and tables show them."""
 
-from __future__ import annotations
-
 from typing import Final
 
 _UNITS: Final = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")

@@ -6,8 +6,6 @@ A syntax error has the parser's message. That of a file also shows the line, exc
 end up in logs.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import tomllib

@@ -8,8 +8,6 @@ The digests are also the names of the chunks, so a peer that has stored the chun
 tell by the `-n` that the ETag is no MD5 of the body. An object made of parts has another ETag: `etag_of_parts`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from hashlib import md5

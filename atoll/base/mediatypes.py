@@ -1,7 +1,5 @@
 """Media types by the extensions of files."""
 
-from __future__ import annotations
-
 from functools import cache
 from mimetypes import MimeTypes
 from typing import Final

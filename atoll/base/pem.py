@@ -4,8 +4,6 @@ It returns only the PEM blocks that were asked for. So the comments around them 
 that shares a file with certificates is not sent or stored with them.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Final

@@ -1,7 +1,5 @@
 """Reads and replaces text files that people write: options, profiles, keys. They must be in UTF-8."""
 
-from __future__ import annotations
-
 import os
 import re
 from contextlib import suppress

@@ -4,8 +4,6 @@ A pattern belongs here only if its sender cannot be given a code: another progra
 its own in `console/web/link/uncoded.js`. Two phrases that backups store serve as codes, too (`claims`, `reports.backups`).
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -23,8 +23,6 @@ uploads and downloads.
 The names below are loaded when they are first used, because the command line must not wait until aiohttp is imported.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:

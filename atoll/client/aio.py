@@ -1,7 +1,5 @@
 """The asynchronous client. It has the methods of `Client` as coroutines, and uses aiohttp."""
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures.thread  # noqa: F401  # asyncio would import it at the first request (forks.py says why not)
 import ssl

@@ -1,7 +1,5 @@
 """The base of both clients: all operations, and the steps that prepare a transfer."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from atoll.client.fallback import endpoints_of

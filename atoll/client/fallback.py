@@ -5,8 +5,6 @@ cluster, so it gets the keys only after it has answered with the remembered clus
 TLS prevents attacks. Nothing here prints, and a file that cannot be read or written is no error.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -8,8 +8,6 @@ The same happens with the import lock of a module that another thread was import
 standard library would otherwise import at the first connection.
 """
 
-from __future__ import annotations
-
 import encodings.idna  # noqa: F401  # socket.getaddrinfo needs it for every host name and address
 import os
 import sys

@@ -4,8 +4,6 @@ A client and peers of different versions understand each other: a field that is 
 fields that this version does not know are kept in `raw`, where a record has that.
 """
 
-from __future__ import annotations
-
 import email.utils
 from collections.abc import Callable, Mapping
 from dataclasses import MISSING, dataclass, field, fields

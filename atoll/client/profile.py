@@ -13,8 +13,6 @@ The variable ATOLL_CONFIG_HOME sets the folder of config.toml, XDG_CONFIG_HOME t
 only reads the file; tools/clikit/profiles.py writes it.
 """
 
-from __future__ import annotations
-
 import os
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -44,7 +42,7 @@ class Profile:
     token: str | None = field(default=None, repr=False)
     """The token of a session, which is used instead of the keys."""
 
-    def tls_context(self) -> ssl.SSLContext | None:
+    def tls_context(self) -> "ssl.SSLContext | None":  # noqa: UP037 - `inspect.signature` must work without ssl
         """Return a TLS context that trusts only the authorities in `ca_file`. Without a `ca_file`, returns None, so that
         the client's default applies.
 

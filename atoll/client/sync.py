@@ -1,7 +1,5 @@
 """The blocking client, which is also that of the command line."""
 
-from __future__ import annotations
-
 import ssl
 import threading
 import time

@@ -4,8 +4,6 @@ If a file with certificates of authorities is given (`ca_file` of a profile, ATO
 these authorities and no others. Without such a file it trusts the authorities of this machine.
 """
 
-from __future__ import annotations
-
 import hashlib
 import http.client
 import os

@@ -1,7 +1,5 @@
 """Listening sockets: accepts their connections on the event loop, and explains why one cannot be opened."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging

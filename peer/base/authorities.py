@@ -1,7 +1,5 @@
 """Trust in the certificate authorities that an operator names, and when a certificate is overdue for renewal."""
 
-from __future__ import annotations
-
 import math
 import ssl
 from typing import Final

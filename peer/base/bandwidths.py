@@ -1,7 +1,5 @@
 """Bandwidths as people type and read them."""
 
-from __future__ import annotations
-
 import re
 
 from atoll.errors import Invalid

@@ -10,8 +10,6 @@ BUF-2  A lease that is dropped without being released is a fault. The pool repor
     of it may still be in use.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import mmap

@@ -1,7 +1,5 @@
 """Dicts as caches with a limit."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 
 

@@ -19,8 +19,6 @@ BUDGET-2  A request takes places only in the order above, and one of each kind, 
 BUDGET-3  A client that stalls with a place is cut off if others have waited for one for seconds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Hashable
 
 from peer.base.memory import PLENTY, Budget

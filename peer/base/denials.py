@@ -1,7 +1,5 @@
 """Warnings about the Deny statements of a valid policy, of a user or a bucket. No request is judged by them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 from fnmatch import fnmatchcase

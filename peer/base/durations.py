@@ -4,8 +4,6 @@ They are plain integers, so counting a duration takes a fraction of a microsecon
 Prometheus histograms when it is asked.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from itertools import accumulate

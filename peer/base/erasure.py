@@ -6,8 +6,6 @@ CODE-1  Fragment i < k is data. Fragment i ≥ k is, byte by byte, the sum over 
 All functions block, and may be called from several threads at once.
 """
 
-from __future__ import annotations
-
 import functools
 import logging
 import threading

@@ -7,8 +7,6 @@ An error is a **fault** of this software unless Atoll raised it on purpose (Atol
 reports the places of its latest faults to the other peers, for the health code `software_failing`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import threading

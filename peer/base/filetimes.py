@@ -4,8 +4,6 @@ The entry `mtime` has seconds since 1970 with up to nine decimals, as rclone and
 `st_mode`: in octal from Atoll and rclone, and in decimal from s3fs. s3cmd and mc keep both values in one entry of their own.
 """
 
-from __future__ import annotations
-
 import re
 import stat
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Imports large parts of Atoll faster."""
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections.abc import Iterator

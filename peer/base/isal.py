@@ -1,7 +1,5 @@
 """Intel's ISA-L by ctypes: matrix products over GF(2⁸) and CRC-32, in place and without the interpreter lock."""
 
-from __future__ import annotations
-
 import ctypes
 import importlib.util
 import zlib

@@ -5,8 +5,6 @@ COLD-2  A `read` may run in a thread, be cut short, and run again. So it changes
     the loop changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from enum import Enum
 from typing import Protocol

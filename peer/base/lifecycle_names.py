@@ -4,8 +4,6 @@ Rules are checked after their conversion to the API's form. The command line con
 back from a peer of any version. So the names are replaced in the message.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -5,8 +5,6 @@ LINES-2  Each write holds whole lines, and unless it appends to a file at most M
     processes do not mix.
 """
 
-from __future__ import annotations
-
 import os
 import select
 import stat

@@ -4,8 +4,6 @@ A line of JSON is one object with `time` (UTC, RFC 3339), `level`, `logger` and 
 `peer_id`, `request_id` and `exception` (the traceback).
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import queue

@@ -4,8 +4,6 @@ The supervisor makes them before it forks. The board has no lock, so a process t
 writes holds up nobody.
 """
 
-from __future__ import annotations
-
 import json
 import mmap
 import os

@@ -1,7 +1,5 @@
 """How much memory the machine has, and how its peers divide that among buffers and caches."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Estimates how long work still takes, but only once its rate is known. The first seconds mislead by a factor of 50."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from typing import Final

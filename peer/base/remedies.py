@@ -1,7 +1,5 @@
 """Phrases that the advice of status, of `atoll serve` and of the commands share."""
 
-from __future__ import annotations
-
 from typing import Final
 
 SERVICE_CONFIG: Final = "/etc/atoll/atoll.toml"

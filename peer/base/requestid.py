@@ -4,8 +4,6 @@ The HTTP server sets it for the task of the request, and tasks started there inh
 peers (`peer.network.rpc`) and stands in each line of the log (`peer.base.logs`). No decision depends on its value.
 """
 
-from __future__ import annotations
-
 import re
 from contextvars import ContextVar
 from typing import Final

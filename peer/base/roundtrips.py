@@ -5,8 +5,6 @@ can only add time, so the least of the recent samples counts. An uplink can be f
 only falls. But a member that restarted or was away may have moved: its next sample replaces all earlier ones.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Collection
 from typing import Final

@@ -1,7 +1,5 @@
 """Pages through the listings of other S3 stores, for imports and backups. The callers send the requests."""
 
-from __future__ import annotations
-
 from typing import Final
 from urllib.parse import unquote_plus
 from xml.etree.ElementTree import Element

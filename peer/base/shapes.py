@@ -1,7 +1,5 @@
 """Types that the API's requests and answers share, and notes on them for the OpenAPI document."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Final
 
 from msgspec import Meta

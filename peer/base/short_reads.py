@@ -11,8 +11,6 @@ point:
 - The TLS transport has `set_read_buffer_limits`. Without that, a paused connection reads another 256 KiB.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

@@ -1,7 +1,5 @@
 """The arithmetic of AWS's signature version 4, for those who sign and those who check."""
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The metadata entry in which rclone and Atoll's clients state the MD5 of an object's content, in base64."""
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Mapping

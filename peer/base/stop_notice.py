@@ -1,7 +1,5 @@
 """Gives load balancers notice of a stop, if there are any (STOP-1)."""
 
-from __future__ import annotations
-
 import mmap
 from typing import Final
 

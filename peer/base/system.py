@@ -4,8 +4,6 @@ A build has only what the C library and the kernel headers of its builder had. c
 purpose, so its Python has no `os.RWF_NOWAIT` on any kernel. No other module uses the names that this one wraps.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import mmap

@@ -1,7 +1,5 @@
 """Asks the kernel for the round trips and packet size of a TCP connection, and for the bytes that have moved over it."""
 
-from __future__ import annotations
-
 import socket
 import struct
 from typing import Final, NamedTuple

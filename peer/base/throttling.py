@@ -1,7 +1,5 @@
 """How the clients of another S3 store wait when it asks for fewer requests. They do the sleeping themselves."""
 
-from __future__ import annotations
-
 import random
 import re
 import threading

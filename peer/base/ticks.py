@@ -1,7 +1,5 @@
 """Lets the periodic work of a process share its wake-ups, each of which costs more than most of that work."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from typing import Final

@@ -1,7 +1,5 @@
 """The format of times in answers, journals and health messages."""
 
-from __future__ import annotations
-
 from datetime import date, timedelta
 from functools import lru_cache
 

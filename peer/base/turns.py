@@ -7,8 +7,6 @@ TURN-4  For NEWEST_FIRST_S after a user has wasted a turn, that user's newest re
     hundreds of stalled clients, each of which would waste another.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Callable, Hashable

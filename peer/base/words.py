@@ -1,7 +1,5 @@
 """Names, counts and durations in sentences, as peers, the command line and the terminal UI all write them."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections.abc import Collection, Sequence

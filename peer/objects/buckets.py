@@ -19,8 +19,6 @@ record and deleted after it, and counts only if that record names the tenant. Th
 are those whose record names no tenant.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

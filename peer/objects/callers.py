@@ -4,8 +4,6 @@ By default it sees none. `peer.identity.access.gate` sets `CALLER` and `JUDGED` 
 inherit them. Background workers use `as_system`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from contextvars import ContextVar

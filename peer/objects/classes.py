@@ -1,7 +1,5 @@
 """Storage classes. A class is a label of a version: it changes nothing in how the bytes are stored."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from peer.base.labels import LABELS

@@ -16,8 +16,6 @@ If nothing is left to do, the new head is accepted; at that moment the operation
 versions only the condition is judged, and one change is enough.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass

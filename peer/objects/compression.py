@@ -9,8 +9,6 @@ PACK-2  Decompression yields at most the length in the chunk list, which is at m
         bounds its buffers, whatever the frame claims.
 """
 
-from __future__ import annotations
-
 import threading
 from compression.zstd import ZstdCompressor, ZstdDecompressor, ZstdError, get_frame_info
 from typing import Final

@@ -1,7 +1,5 @@
 """Conditional writes: what If-Match and If-None-Match decide (P3)."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from atoll.errors import Conflict, Denied, NotFound

@@ -6,8 +6,6 @@ the bytes pass through this peer and are stored again (`rekeying`). A move copie
 still the object that was copied. So a crash in between leaves both, never none.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple

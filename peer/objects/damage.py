@@ -12,8 +12,6 @@ DAMAGE-4  A part of an unfinished upload is removed if it has lost a chunk, unde
     No repair could end that damage, and its client sends a missing part again.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import OrderedDict
 from collections.abc import AsyncGenerator, Awaitable, Callable

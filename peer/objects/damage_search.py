@@ -14,8 +14,6 @@ It has four passes. Each runs only when its inputs have changed, so an undamaged
 Repair also reports what it cannot fetch, on every try (`DamageSearch.suspect`).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Deletes many objects in one call."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Sequence
 from typing import NamedTuple
 

@@ -27,8 +27,6 @@ change of a register before the head changes, and another change after the clien
     payload      the fields of `Event`
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, NamedTuple

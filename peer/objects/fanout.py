@@ -5,8 +5,6 @@ a call runs as many as the owners get done without keeping other clients waiting
 time goes into the network or into syncs, and small if it goes into seeks or the processor.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Iterable, Sequence

@@ -4,8 +4,6 @@ A record holds them in the map `more`, as it was decoded. So their order and the
 and a field costs nothing until it is read. Code reads and writes the map through a `Field`; mypy refuses a string as a key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from enum import Flag, auto
 from typing import TYPE_CHECKING, Any, Final, NewType, TypeVar

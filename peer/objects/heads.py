@@ -23,8 +23,6 @@ While the removal of the current version is being finished, an **unsettled** hea
 (`peer.objects.versions.history`).
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import zlib

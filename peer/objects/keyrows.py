@@ -4,8 +4,6 @@ Code that walks over rows calls `read_row`, and matches the result exhaustively 
 finds a caller that forgets versions or parts, and every caller that a new kind of row concerns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from itertools import islice

@@ -16,8 +16,6 @@ All code that needs an object's bytes or the names of its chunks uses this modul
 tools that work on stopped peers' disks use them, too. A running peer reads with `Pieces` and writes with `Lists`.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Iterator

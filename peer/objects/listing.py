@@ -4,8 +4,6 @@ A common prefix is listed as soon as one existing key with it is found. The scan
 reading its other keys. Old versions lie in another table, so they do not slow down a listing.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import partial
 

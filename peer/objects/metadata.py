@@ -3,8 +3,6 @@
 The headers are in the same map, under reserved names such as atoll-http-expires.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 RESERVED_PREFIX = "atoll-http-"

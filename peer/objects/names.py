@@ -1,7 +1,5 @@
 """Validates names: S3's rules for buckets, and 1 to 1,024 bytes of UTF-8 for keys."""
 
-from __future__ import annotations
-
 import re
 
 from atoll.errors import Invalid, invalid_argument

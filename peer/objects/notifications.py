@@ -8,8 +8,6 @@ further changes of objects are reported by the new rules, whichever peer makes t
 for them.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterable, Sequence

@@ -5,8 +5,6 @@ that begin with it, and continues after them. A scan may return a single key, th
 page may be short or empty although more follow (PAGE_TIMEOUT_S).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine, Sequence
 from typing import Any

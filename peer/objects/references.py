@@ -1,7 +1,5 @@
 """How garbage collection finds the attempts and chunks that are named by the records of objects and parts."""
 
-from __future__ import annotations
-
 from typing import assert_never
 
 from atoll.errors import Corrupt

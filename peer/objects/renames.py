@@ -25,8 +25,6 @@ RENAME-6  The versions under the old name stay the renamed file's history, unles
     payload      the fields of `Intent`
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from dataclasses import replace

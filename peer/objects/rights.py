@@ -13,8 +13,6 @@ A change writes the new map, then the record, and then removes the old map. If a
 which is removed with the bucket.
 """
 
-from __future__ import annotations
-
 import json
 from collections import OrderedDict
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Recognises the moves with which editors save a file."""
 
-from __future__ import annotations
-
 import re
 from posixpath import splitext
 

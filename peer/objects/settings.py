@@ -7,8 +7,6 @@ under the same name has another id, so it has none of the old settings. `upkeep`
     payload      [1], and the content beside it
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 import msgpack

@@ -6,8 +6,6 @@ the head is the commit point: all that it names is durable before it is accepted
 only garbage.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncGenerator, Awaitable, Callable, Sequence
 from dataclasses import dataclass

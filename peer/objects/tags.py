@@ -1,7 +1,5 @@
 """Validates tags against S3's limits."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from atoll.errors import Invalid

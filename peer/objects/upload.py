@@ -10,8 +10,6 @@ If the bucket says so, the bytes are compressed (`compression`), then encrypted 
 Nothing of this is visible until the head that names it is accepted (`store`). What a failed upload has stored is garbage.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

@@ -11,8 +11,6 @@ All these are plain bytes. What compression saves of them is summed apart, under
 The labels of one letter and `day_label` sum all buckets, so that the cluster's totals need no list of the buckets.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from atoll.errors import Corrupt

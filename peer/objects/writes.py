@@ -3,8 +3,6 @@
 Puts and deletions (`store`), `multipart` and `copies` each prepare a head, and pass it to `Writes.commit`.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable, Sequence

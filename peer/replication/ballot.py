@@ -8,8 +8,6 @@ BALLOT-1  A ballot is never issued twice: the counters of one (member, boot) onl
     number.
 """
 
-from __future__ import annotations
-
 import struct
 
 from peer.base.jobs.env import Env

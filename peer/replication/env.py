@@ -5,8 +5,6 @@ A real peer (`peer.runtime.realenv`) and the simulator each implement these prot
 sockets, threads or randomness, so the simulator runs the same code as a peer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, suppress
 from functools import partial

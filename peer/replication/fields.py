@@ -4,8 +4,6 @@ A field's type is annotated with its **reader**: a function that takes the value
 value, or raises `Wrong`. Lists become tuples, so that a record cannot change after it was checked.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from typing import Annotated, Any, get_type_hints

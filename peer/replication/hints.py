@@ -19,8 +19,6 @@ CHUNK       a reference's key; the value is the number of bytes kept here for th
 FRAGMENT    the key of a reference to a fragment, for the holder of its seat; the value as for CHUNK, never with bytes
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence

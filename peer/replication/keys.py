@@ -9,8 +9,6 @@ key. There one key has several rows. So the row key has the escaped key (`escape
 its rows.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Sequence
 from functools import lru_cache

@@ -8,8 +8,6 @@ A reply is an array of a status and its fields, and is not checked. Any status b
 error instead of a reply, it is unknown whether anything changed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Annotated, Any, Literal, Protocol, Self, TypeVar, get_args, get_origin
 

@@ -10,8 +10,6 @@ META-2  At the start a peer reads all these rows (`check`), and does not start i
     with a damaged key, which a read by name would miss.
 """
 
-from __future__ import annotations
-
 import zlib
 from contextlib import suppress
 from functools import partial

@@ -3,8 +3,6 @@
 A copy may be outdated. So it only shows what may have to be done, and the worker must read the register before it acts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Final
 

@@ -14,8 +14,6 @@ both sets, and needs a majority of each set.
 - `ask`: sends a message to one member, and returns its OK reply. `call` passes any answer to a callback.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from functools import partial

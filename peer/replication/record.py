@@ -1,7 +1,5 @@
 """`Record`: an array of the wire whose elements have names and types."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Sequence
 from operator import itemgetter

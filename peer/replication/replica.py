@@ -15,8 +15,6 @@ MSG-4  In a new generation (after an operator's override) a peer answers for no 
     members hold.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass

@@ -8,8 +8,6 @@ This affects only speed, not correctness: every owner's answer counts the same, 
 - `LastHeard` and `Watchdog` end an operation whose owners have fallen silent, so that a client gets its 503 within 5 s.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 from typing import Any

@@ -12,8 +12,6 @@ SPIN-3  The later steps of a client's request will need other disks. So once it 
 SPIN-4  Nobody waits for a silent member, for more than MAX_WAIT_S, or while half of the members are silent or dead.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Collection

@@ -1,7 +1,5 @@
 """Counts completed repairs, and remembers when the last one was made."""
 
-from __future__ import annotations
-
 from peer.base.reports.report import TallyReport
 from peer.replication.env import Env
 

@@ -8,8 +8,6 @@ CLOCK-5  The trusted time is written at a start, at a stop, at a setback, and wh
     a crash it is as old as the last write, so a machine that was idle for more than a week then doubts its clock.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections import Counter

@@ -10,8 +10,6 @@
   repair could copy damaged bytes to other owners.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from typing import NamedTuple

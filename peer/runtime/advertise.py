@@ -9,8 +9,6 @@ of a NAT or of a container's host. An address on a VPN is replaced only by anoth
 Under `atoll serve` the supervisor decides for all peers (`peer.runtime.machine.address`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

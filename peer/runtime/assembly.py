@@ -5,8 +5,6 @@ of `parts`. A part gets all that it needs as arguments. If an earlier part has t
 listeners (`on_...`), to which the later one is added.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Callable

@@ -12,8 +12,6 @@ If a directory is missing, its disk may not be mounted, so nothing is founded. I
 completes the founding in the same directory.
 """
 
-from __future__ import annotations
-
 import contextlib
 import fcntl
 import io

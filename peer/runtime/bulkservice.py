@@ -3,8 +3,6 @@
 `peer.network.rpc.bulkserver` receives the header (`peer.replication.chunks.headers`) and the payload, and sends the answer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -10,8 +10,6 @@ CENSUS-3  A segment's id is not issued again (SEG-9), even if its file is missin
 CENSUS-4  Until all is counted, no segment is removed, scrub waits, and `status` does not count this peer's copies.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Informs the parts of a peer when the ring, another member or the peer's own condition changes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from peer.base.reports.node_status import LIVING

@@ -3,8 +3,6 @@
 The chunks go into a folder of their own, which is removed afterwards. So the peer's segments and counters stay as they are.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -4,8 +4,6 @@ It is written again whenever the ring, or an address in it, changes. A peer that
 peers with it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import shlex

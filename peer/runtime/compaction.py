@@ -8,8 +8,6 @@ COMPACT-2  It ends: copies go to segments that have nothing to free, and a start
 COMPACT-3  A segment is begun only if its records fit above the floor, and no snapshot would keep its space.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Mapping

@@ -11,8 +11,6 @@ CORE-1  Only this module and `object_layer` build these parts, connect them and 
     observe a part, or hold back a worker. It adds no connection of its own, so that it cannot drift from the product.
 """
 
-from __future__ import annotations
-
 import logging
 import random
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Decodes messages from other peers and passes them to the replica. A bad message is refused before it changes anything."""
 
-from __future__ import annotations
-
 import logging
 from typing import Any
 

@@ -4,8 +4,6 @@ A peer that rejoins drops its database, because a majority has every acknowledge
 from a snapshot that nobody recognised (see `agreement.lineages`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import shlex

@@ -7,8 +7,6 @@ STOP-4  Peers of a machine that stop together serve each other until the last on
 STOP-5  A leaving peer is not ready, and stays in the ring until it has drained. Afterwards it could not write.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -11,8 +11,6 @@ DUPLICATE-3  If an address does not answer, its machine may be gone, or only thi
     member counts as gone from there unless most of the peers that answer believe it alive.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import random

@@ -4,8 +4,6 @@ The checks change nothing. They try the ports as a start does, but neither creat
 work beside a running peer. What a start would refuse is reported as a problem, in the same words.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import errno

@@ -8,8 +8,6 @@ reads a line of JSON whenever its faults change: {"cut": true, "full": false}. W
 end. A line {"starting": [NAME, ...]} names the peers that have yet to join.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import errno

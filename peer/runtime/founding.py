@@ -4,8 +4,6 @@ Commands change these values in the ring, so settings that were right once may d
 peer therefore records in DIR/peer.json what it was given, and refuses only a value that is new to it and to the ring.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 from typing import Any

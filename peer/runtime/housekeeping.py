@@ -1,7 +1,5 @@
 """Every few seconds: checks whether the disk has room and is still there, and returns unused memory to the system."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import logging

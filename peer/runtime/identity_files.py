@@ -1,8 +1,6 @@
 """The files that show which peer a data directory belongs to: DIR/cluster.key, DIR/peer.json and, at the founder
 and on the disks of a machine, DIR/root.json."""
 
-from __future__ import annotations
-
 import logging
 import os
 import shlex

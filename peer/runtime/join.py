@@ -7,8 +7,6 @@ a member already, and copies its share from the others. Writes may need it from 
 for that epoch, in case the seed fails before it has answered.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

@@ -1,7 +1,5 @@
 """Opens the sealed files of a data directory (`peer.services.clusterkey.sealed`), for commands and before its peer runs."""
 
-from __future__ import annotations
-
 import json
 import logging
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Makes the objects that send mails, codes and alerts, from the options."""
 
-from __future__ import annotations
-
 import logging
 import socket
 from urllib.parse import urlsplit

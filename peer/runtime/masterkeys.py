@@ -3,8 +3,6 @@
 The keys must not be on the disk with the data: a stolen disk would then contain the keys to its own content.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

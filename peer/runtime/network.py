@@ -1,7 +1,5 @@
 """Finds and calls other peers, and makes the greeting with which each connection opens."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

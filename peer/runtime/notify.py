@@ -10,8 +10,6 @@ STOPPING=1  when the process begins to stop
 Without NOTIFY_SOCKET nothing is sent. Errors while sending are only logged.
 """
 
-from __future__ import annotations
-
 import itertools
 import logging
 import os

@@ -1,7 +1,5 @@
 """Builds objects, accounts, backups and their workers on a `Core`, for real and simulated peers alike (CORE-1)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import partial

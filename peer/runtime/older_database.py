@@ -9,8 +9,6 @@ OLDER-3  The operator accepts the loss by creating DIR/use-this-disk. That appro
     records that the peer has asked.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import secrets

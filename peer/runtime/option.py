@@ -1,7 +1,5 @@
 """The kinds of a peer's options. `text`, `time` and the like declare a field of `PeerConfig`, and have its type."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import field
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The parts of a real peer, in one record for each layer. `assembly` builds them, and `peer` starts and stops them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from peer.base.stop_notice import StopNotice

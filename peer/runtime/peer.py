@@ -4,8 +4,6 @@
 peer does not vote before its identity is confirmed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

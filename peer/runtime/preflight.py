@@ -1,7 +1,5 @@
 """Checks options and ports before a peer writes anything."""
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import socket

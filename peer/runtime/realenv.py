@@ -1,7 +1,5 @@
 """The real clock, random source and tasks (`LoopEnv`), and the threads that work on chunk files (`DiskThreads`)."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

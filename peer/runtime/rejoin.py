@@ -20,8 +20,6 @@ REJOIN-5  A peer that an operator has removed or replaced is refused (`healing.f
     member. That successor may have been an empty mount point, which joined without anybody asking for it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import logging

@@ -3,8 +3,6 @@
 A peer without siblings ends only for a change of the ring, because nobody would be left to say what is wrong with its disk.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import NoReturn

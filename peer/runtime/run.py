@@ -5,8 +5,6 @@ anything in it is read. If a peer has lost its database, or was removed while it
 process under a new id.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

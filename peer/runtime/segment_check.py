@@ -4,8 +4,6 @@ A few rows are compared before the peer answers anything, and so are all if the 
 the last process says that nothing has changed, or a `census` compares them while the peer serves.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterator

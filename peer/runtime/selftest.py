@@ -6,8 +6,6 @@ disagree on a hash would place keys differently. Features of the disk (prealloca
 tested when the data directory is opened.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Awaitable, Callable
 

@@ -9,7 +9,6 @@ file, the check of its bounds or choices and its row in docs/settings.md follow 
 """
 
 # ruff: noqa: RUF009 (the calls in PeerConfig return dataclass fields)
-from __future__ import annotations
 
 import ipaddress
 import json

@@ -8,8 +8,6 @@ SUMMARY-3  A peer that knows of damage, or whose ring is changing, writes none.
 The journal of backups is kept in a second file. Only SUMMARY-1 applies to it.
 """
 
-from __future__ import annotations
-
 import logging
 import zlib
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Makes or reads the certificates that a peer's options ask for."""
 
-from __future__ import annotations
-
 import logging
 import socket
 import time

@@ -4,8 +4,6 @@ The machine's board tells what a network could not: that the twin's process has 
 peer whose disk is read-only or hangs would never end, so it resigns, if its twin can go on (`resignation`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from contextlib import suppress

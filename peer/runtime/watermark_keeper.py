@@ -6,8 +6,6 @@ anyway (SPIN-1). It ignores the peer's own bookkeeping, so that an idle disk kee
 It also protects the segments that the watermark names: those of the last crash, and those of a former database.
 """
 
-from __future__ import annotations
-
 import logging
 from contextlib import suppress
 from functools import partial

@@ -6,8 +6,6 @@ a commit finds no room even then, the file is removed. So a peer's own data does
 writes that are under way when another program fills the disk.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import threading

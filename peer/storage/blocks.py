@@ -10,8 +10,6 @@ RANGE-2  A sum that does not fit condemns nothing. The whole record is then chec
 With blocks of 64 KiB, the two ends of a range and the page of the sums would add up to more than 128 KiB.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from blake3 import blake3

@@ -9,8 +9,6 @@ Appends and reads block, and release the interpreter while they wait for the dis
 threads, except for `read_cached`.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

@@ -3,8 +3,6 @@
 docs/internals/formats.md lists its files.
 """
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import json

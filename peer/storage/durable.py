@@ -1,7 +1,5 @@
 """Make names and small files durable, and end the process when the disk fails."""
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

@@ -4,8 +4,6 @@
 open segment then lies beside the file that has replaced it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

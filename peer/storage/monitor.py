@@ -22,8 +22,6 @@ immutable). The disk has not failed: what was synced is durable, and reads work.
 succeeds. A failed *sync* is different: it ends the process (`durable`).
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import math

@@ -4,8 +4,6 @@ its `-wal` and `-shm` files, and write to the latter.
 Damage is reported to `problem` and skipped, so that the rest is still found.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import sqlite3

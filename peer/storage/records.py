@@ -22,8 +22,6 @@ format marks a fragment: a client may upload a chunk whose bytes are the payload
 a sum, a scan believes a fragment only where its header says that it lies, and so not within a client's damaged chunk.
 """
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass
 from typing import NamedTuple

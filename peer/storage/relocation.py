@@ -11,8 +11,6 @@ RELOCATE-3  A snapshot of DIR from the time of a move has a spare that leads to 
     the file `moving` until the move has ended, and without that file no database behind a link is deleted.
 """
 
-from __future__ import annotations
-
 import errno
 import hashlib
 import logging

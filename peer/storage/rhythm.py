@@ -7,8 +7,6 @@ RHYTHM-4  Large writes queue here and not in the device, where each read and eac
     Those that are synced at once have a queue of their own, so that a photo does not wait for the chunks of films.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 import time

@@ -13,8 +13,6 @@ A walk over all rows, as after a crash, meets the pages in no order: a hard disk
 from end to end. So once misses have cost as much as that would, the file is **read through**, if the memory can hold it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

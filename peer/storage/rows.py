@@ -23,8 +23,6 @@ What a caller may rely on:
      Software that does not know the format refuses to open the database.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from atoll.errors import AtollError

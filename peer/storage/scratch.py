@@ -1,7 +1,5 @@
 """A temporary file without a name, for what does not fit in memory. A crash leaves nothing of it."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

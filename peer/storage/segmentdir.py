@@ -9,8 +9,6 @@ punch, no unprivileged call shows what such an extent keeps. So each punch check
 extended attribute KEPT_BYTES.
 """
 
-from __future__ import annotations
-
 import errno
 import logging
 import os

@@ -31,8 +31,6 @@ SEG-11  Nothing is allocated or created below the free-space floor or beyond the
     `leeway` may pass both by that share of the floor, so that the coder can shrink a full cluster.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -8,8 +8,6 @@ in them. Beside a busy thread, 64 rows take 290 ms one by one and 7 ms in two st
 Between commits, the same thread bounds the log (`sqlite_log`), shrinks the database, and erases deleted objects.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

@@ -3,8 +3,6 @@
 `sqlite` writes through these connections, `sqlite_readers` reads through them, and `offline` uses the queries.
 """
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import threading

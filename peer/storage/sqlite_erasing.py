@@ -12,8 +12,6 @@ ERASE-2  It writes only on the writer thread, while all of the log is copied and
 ERASE-3  A start owes a pass if it finds PENDING_FILE, which a stop leaves, or the log, which a crash leaves.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import sqlite3

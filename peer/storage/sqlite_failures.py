@@ -1,7 +1,5 @@
 """Decides what an error of SQLite means: a full or read-only disk, a damaged file, or the end of the process (ROW-7)."""
 
-from __future__ import annotations
-
 import logging
 import sqlite3
 from collections.abc import Callable

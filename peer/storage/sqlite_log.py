@@ -9,8 +9,6 @@ for copied ones. The log restarts with the first commit after all of it was copi
 checkpoint, and only while the log holds a commit that no checkpoint has copied (`_uncopied`).
 """
 
-from __future__ import annotations
-
 import logging
 import sqlite3
 import threading

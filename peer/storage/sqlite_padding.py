@@ -8,8 +8,6 @@ PADDING-1  Padding never changes what SQLite recovers. By its WAL file format, a
     so revive a commit that was dropped. They are therefore appended only at a frame boundary.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

@@ -7,8 +7,6 @@ connection. The event loop must not: it reads within a transaction that the writ
 Only `sqlite.SqliteRows` uses this module.
 """
 
-from __future__ import annotations
-
 import logging
 import sqlite3
 import threading

@@ -5,8 +5,6 @@ free ones (`incremental_vacuum`), or rebuilds a database that holds little (`vac
 checkpoint. A database of Atoll 0.17 or earlier cannot move pages until it has been rebuilt once.
 """
 
-from __future__ import annotations
-
 import logging
 import sqlite3
 from collections.abc import Callable

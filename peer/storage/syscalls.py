@@ -4,8 +4,6 @@ Not `os.posix_fallocate`: where the file system cannot preallocate, it writes ze
 wears the disk. Python has no function that punches holes.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import fcntl

@@ -1,7 +1,5 @@
 """The console in a real browser with real peers: what users do with a drive, also while a peer dies."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

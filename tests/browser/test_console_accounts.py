@@ -1,7 +1,5 @@
 """What the page says when an account or a share changes is true, for the operator and for the user."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

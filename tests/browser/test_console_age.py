@@ -1,7 +1,5 @@
 """The keys that the page makes for backups, against the library of age."""
 
-from __future__ import annotations
-
 import json
 import random
 import subprocess

@@ -1,7 +1,5 @@
 """Backups in the control room, in a real browser that reaches the page without TLS, as on a LAN."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

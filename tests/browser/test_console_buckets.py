@@ -1,7 +1,5 @@
 """Buckets in a real browser: their list and marks, every setting with its command, and what operators see."""
 
-from __future__ import annotations
-
 import json
 import re
 import secrets

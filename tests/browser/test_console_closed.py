@@ -1,7 +1,5 @@
 """What the page shows while a bucket is being restored."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The control room of a cluster with an erasure code, in a real browser."""
 
-from __future__ import annotations
-
 import json
 import random
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A recipient removes a share from "Shared with me"."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """A file's details, tables and Markdown, in a real browser with real peers."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import hashlib

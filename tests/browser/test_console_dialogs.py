@@ -1,7 +1,5 @@
 """Dialogs drop no input unasked, the keyboard's focus stays in place, and the page is never blank."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

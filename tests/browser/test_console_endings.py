@@ -1,7 +1,5 @@
 """Each page while its subject vanishes, and while the session ends. As everywhere, an uncaught error fails the test."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from pathlib import Path

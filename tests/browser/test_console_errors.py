@@ -1,7 +1,5 @@
 """Errors that no script of the page catches."""
 
-from __future__ import annotations
-
 import pytest
 from playwright.sync_api import Browser
 

@@ -1,7 +1,5 @@
 """What a family does: tell drives apart, connect a phone, share some photos, and find a deleted one."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -1,7 +1,5 @@
 """What new users meet: the first drive, the home screen, a folder's upload, and sharing with the same people again."""
 
-from __future__ import annotations
-
 import io
 import json
 from pathlib import Path

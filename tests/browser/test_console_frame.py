@@ -1,7 +1,5 @@
 """What surrounds the files in the page: what it loads, what it says about the peers, and whether its parts keep apart."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

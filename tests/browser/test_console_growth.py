@@ -1,7 +1,5 @@
 """The forecast and the graph of the used space, with real peers and a real browser."""
 
-from __future__ import annotations
-
 import json
 import random
 import sqlite3

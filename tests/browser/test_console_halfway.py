@@ -1,7 +1,5 @@
 """Undo, and work that ends halfway: the file pages say what was done, and what was not."""
 
-from __future__ import annotations
-
 import json
 import secrets
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The console and other hosts: peers on separate machines over TLS, and foreign sites."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import http.client

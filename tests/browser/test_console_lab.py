@@ -1,7 +1,5 @@
 """The first minute: `atoll dev` prints a link that signs an operator in, who freezes a peer and brings it back."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Share links in the page, with real peers: marks, changes, what a move or deletion asks first, and the guests' pages."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """An open folder and its total follow what others change, at a bounded cost."""
 
-from __future__ import annotations
-
 import json
 import re
 import secrets

@@ -1,7 +1,5 @@
 """The console in a real browser, on machines whose peers share an address."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Renames and moves in the page, with real peers."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

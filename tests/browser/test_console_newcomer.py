@@ -1,7 +1,5 @@
 """The first days with a new `atoll serve`, in the page."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

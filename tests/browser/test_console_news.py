@@ -1,7 +1,5 @@
 """The marks for new shares and received files, and an address that is not confirmed."""
 
-from __future__ import annotations
-
 import json
 from urllib.parse import urlsplit
 

@@ -1,7 +1,5 @@
 """What an operator sees of other people's accounts, and what the page offers only if it can work."""
 
-from __future__ import annotations
-
 import json
 import secrets
 from typing import Any

@@ -1,7 +1,5 @@
 """The control room while peers are down, in a real browser."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

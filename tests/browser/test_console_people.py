@@ -1,7 +1,5 @@
 """Shares with people in the page, with real peers: the owner's dialog and list, and what recipients see and do."""
 
-from __future__ import annotations
-
 import zipfile
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The grid of thumbnails, the viewer, and the address of a file."""
 
-from __future__ import annotations
-
 import json
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Policies in a real browser: an operator writes and gives them, and users work under them."""
 
-from __future__ import annotations
-
 import json
 import secrets
 from collections.abc import Iterator

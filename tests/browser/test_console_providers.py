@@ -1,7 +1,5 @@
 """Signing in through a provider, in a real browser."""
 
-from __future__ import annotations
-
 import re
 import secrets
 import time

@@ -1,7 +1,5 @@
 """A link that receives files, from the owner's dialog to the guest's page."""
 
-from __future__ import annotations
-
 import pytest
 from playwright.sync_api import Browser
 

@@ -1,7 +1,5 @@
 """The control room shows operators the latest refusals."""
 
-from __future__ import annotations
-
 import json
 import secrets
 

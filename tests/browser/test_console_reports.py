@@ -1,7 +1,5 @@
 """What the control room reports of settings and of backups is true, and is in words."""
 
-from __future__ import annotations
-
 import json
 import signal
 from pathlib import Path

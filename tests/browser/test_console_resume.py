@@ -1,7 +1,5 @@
 """Interrupted uploads go on in a real browser: no file is lost or sent twice, and no answer is forgotten."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Going back in time in the page, with real peers."""
 
-from __future__ import annotations
-
 import json
 import math
 import time

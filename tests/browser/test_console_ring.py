@@ -1,7 +1,5 @@
 """The Ring page, drawn from prepared answers."""
 
-from __future__ import annotations
-
 import json
 
 from peer.health.status.standing import with_standing

@@ -1,7 +1,5 @@
 """The pages of the control room in a real browser: an operator looks at all of them and changes the ring."""
 
-from __future__ import annotations
-
 import json
 
 from tests.support.cluster.world import ClusterWorld

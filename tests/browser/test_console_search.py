@@ -1,7 +1,5 @@
 """Search and Recent with what is shared, who added a file, and an album as a guest sees it."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

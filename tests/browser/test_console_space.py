@@ -1,7 +1,5 @@
 """The table of space, with real peers and a real browser."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Deleted and Storage in a real browser: what they show, what they free, and what they must leave."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The page beside other clients: the times of files, names with accents, and what it says of folders and uploads."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -1,7 +1,5 @@
 """Undo and Take back in the control room, in a real browser: they work for as long as they are offered."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime
 from pathlib import Path

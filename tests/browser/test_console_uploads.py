@@ -1,7 +1,5 @@
 """Uploads from a real browser: folders, existing names, quotas, and unfinished uploads."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import os

@@ -1,7 +1,5 @@
 """Values that people type, and steps that can cost data: the page says what it has understood, and what will happen."""
 
-from __future__ import annotations
-
 import json
 import secrets
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Files and folders that somebody else removes while the user works on them."""
 
-from __future__ import annotations
-
 import json
 import secrets
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The files in deploy/ for nginx, Caddy, Apache and Traefik, in those proxies in front of live peers."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import hashlib

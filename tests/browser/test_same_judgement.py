@@ -1,7 +1,5 @@
 """`atoll status`, `atoll top` and the page show the judgement that a peer sends, and work with peers that send none."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

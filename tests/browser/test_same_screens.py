@@ -3,8 +3,6 @@
 All three get the same recorded answers of a real peer, and the test reads what they draw.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

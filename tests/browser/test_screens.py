@@ -1,7 +1,5 @@
 """Goal: people who use a screen reader or do not see well can use every screen of the console."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from statistics import median
 

@@ -1,7 +1,5 @@
 """Websites in a real browser: directly, and behind Caddy with the lines of the manual."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

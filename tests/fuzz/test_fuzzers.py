@@ -1,7 +1,5 @@
 """Goal: Atoll's own parsers refuse clearly or give the right result, and never block the loop."""
 
-from __future__ import annotations
-
 import importlib.util
 import random
 import re

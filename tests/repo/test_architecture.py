@@ -1,7 +1,5 @@
 """Goal: the packages, files, functions and rules that docs/internals/ and docstrings name exist."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """`make test-changed` finds the tests that a change concerns."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests import ROOT

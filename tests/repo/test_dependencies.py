@@ -1,7 +1,5 @@
 """Goal: Atoll imports no package that is installed only because another one needs it."""
 
-from __future__ import annotations
-
 import re
 import sys
 import tomllib

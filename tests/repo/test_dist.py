@@ -3,8 +3,6 @@
 `make dist` names the folder that it built in TEST_DIST. Without that, these tests build one.
 """
 
-from __future__ import annotations
-
 import email
 import json
 import os

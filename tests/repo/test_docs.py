@@ -1,7 +1,5 @@
 """Goal: the links, commands, options, targets and numbers in the documents are right. No command is run."""
 
-from __future__ import annotations
-
 import ast
 import fnmatch
 import importlib

@@ -3,8 +3,6 @@
 `python -m tests.repo.test_docs_reference` writes the pages.
 """
 
-from __future__ import annotations
-
 import re
 import typing
 from collections import Counter

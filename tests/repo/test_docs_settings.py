@@ -3,8 +3,6 @@
 `python -m tests.repo.test_docs_settings` writes the rows that follow from the declarations.
 """
 
-from __future__ import annotations
-
 import re
 import tomllib
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Goal: a program that copies the manual's Python examples passes mypy."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import textwrap

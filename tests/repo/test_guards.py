@@ -1,7 +1,5 @@
 """Each guard of code that frees, overwrites or moves stored bytes has a test in CI that fails without it."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -1,8 +1,6 @@
 """Goal: each package imports only the packages below it, and the pure packages stay pure
 (docs/internals/architecture.md)."""
 
-from __future__ import annotations
-
 import ast
 import re
 import subprocess

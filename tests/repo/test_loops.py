@@ -1,7 +1,5 @@
 """No loop of a peer runs without supervision (LOOP-1)."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -1,8 +1,6 @@
 """Image, compose files, systemd unit and Helm chart, checked without other programs: their commands and options
 exist. tests/cluster/containers and tests/cluster/deploy run them."""
 
-from __future__ import annotations
-
 import fnmatch
 import importlib.util
 import json

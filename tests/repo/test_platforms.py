@@ -1,7 +1,5 @@
 """Goal: on the platforms that the manual names, Atoll installs without a compiler. uv asks the package index."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

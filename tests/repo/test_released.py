@@ -1,7 +1,5 @@
 """Compatibility: programs written for an earlier version keep working."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import click

@@ -1,7 +1,5 @@
 """Peers still write the messages that released clients know by their words (`atoll/base/uncoded.py`, `link/uncoded.js`)."""
 
-from __future__ import annotations
-
 import ast
 import re
 

@@ -1,8 +1,6 @@
 """Goal: every part of a peer gets what it needs when it is built, so that the type checker finds a missing wire
 (docs/internals/architecture.md)."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

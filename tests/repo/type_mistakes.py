@@ -1,7 +1,5 @@
 """Mistakes that mypy must find. `make types` checks this file, and fails if one of its `ignore` comments is unused."""
 
-from __future__ import annotations
-
 from peer.objects import fields
 from peer.objects.heads import Head
 from peer.replication import messages

@@ -1,7 +1,5 @@
 """Accounts under random schedules: clients work through all peers while messages are lost or late and peers die."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import random

@@ -1,7 +1,5 @@
 """Fragments go when no head needs them, also while a machine is down, and not before (FRAG-10)."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

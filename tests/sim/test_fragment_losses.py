@@ -1,7 +1,5 @@
 """What a chunk that cannot be read holds up, and what garbage must not hold up."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

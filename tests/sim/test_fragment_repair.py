@@ -1,7 +1,5 @@
 """Lost and damaged fragments come back, by each way on its own, and `status` learns of them until then."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

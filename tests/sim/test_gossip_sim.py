@@ -1,7 +1,5 @@
 """The whole failure detector on virtual time: detection, false alarms, stalls and partitions."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import astuple, replace
 

@@ -1,7 +1,5 @@
 """A change of the ring waits for the records that were written before it (WRITE-4)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """The linearizability checker gives the right verdict on histories with a known one."""
 
-from __future__ import annotations
-
 import itertools
 import random
 

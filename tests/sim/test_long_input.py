@@ -1,7 +1,5 @@
 """Goal: no input within the limits gets 500, or keeps the event loop from other work."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

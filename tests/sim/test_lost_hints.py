@@ -1,7 +1,5 @@
 """Hints that are lost (HINT-3) or outdated. Status must not overlook a missing fragment (P7), nor stay degraded."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The ring changes after an upload has stored chunks, and before its head names them (COPY-7)."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AbstractContextManager
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """Goal (P9): a request succeeds although its own peer is paused in the middle of it."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Goal: a peer that has cached the record of a deleted bucket serves the new bucket of that name."""
 
-from __future__ import annotations
-
 import json
 from contextlib import closing
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The operator's limit on background bytes between machines (WORK-7)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

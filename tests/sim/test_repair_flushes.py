@@ -1,7 +1,5 @@
 """Repair, hints and the coder flush many chunks at once, and delete or report only what is confirmed (COPY-5, FRAG-4)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Sequence

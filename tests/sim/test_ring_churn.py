@@ -1,8 +1,6 @@
 """Members of a large cluster fail, join and leave on virtual time, with gossip, ring and removal together
 (tools/lab/churn)."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from contextlib import closing

@@ -1,8 +1,6 @@
 """The named schedules of docs/internals/testing.md that no other file has, on virtual time. Each test names its schedule.
 Those that need real processes are in `test_cluster_schedules`."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Goal (P9): while faults strike only a minority, no request fails."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 

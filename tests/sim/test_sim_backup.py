@@ -1,7 +1,5 @@
 """A backup holds what it claims, and deletes nothing too early, while peers and target fail."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from pathlib import Path

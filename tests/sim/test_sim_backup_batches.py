@@ -1,7 +1,5 @@
 """Leader and workers fill the batches of a folder, and claim nothing that still waits in one."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from unittest.mock import AsyncMock, patch

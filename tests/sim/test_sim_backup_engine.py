@@ -1,7 +1,5 @@
 """What a backup costs and says, with the periods of a real cluster, in simulated time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import replace

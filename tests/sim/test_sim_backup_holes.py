@@ -1,7 +1,5 @@
 """Files are renamed while the backup lags. The target is judged after each of its changes, as if the cluster died then."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

@@ -1,7 +1,5 @@
 """The target says of which times it may lack the states, in simulated time."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import patch
 

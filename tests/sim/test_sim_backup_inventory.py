@@ -1,7 +1,5 @@
 """Comparisons of whole peers: losses that they cannot mend, archived contents, and pruning by the cautious time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Three peers tell a clone from their own crashes, and keep the past of their backup (BACKUP-6), in simulated time."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 from unittest.mock import AsyncMock, patch

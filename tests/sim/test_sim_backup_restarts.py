@@ -1,7 +1,5 @@
 """Clean restarts of three peers with a backup (JOURNAL-3, JOURNAL-4, LINEAGE-4), in simulated time."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import AsyncMock, patch
 

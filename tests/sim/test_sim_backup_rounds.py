@@ -1,7 +1,5 @@
 """What a leader's rounds and claims do when something happens in their middle (BACKUP-1, BACKUP-7), in simulated time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """A target that goes back to an earlier state, or takes no writes, in simulated time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """A spare cluster restores while the real one works (TAKEOVER-1, TAKEOVER-2), and a wrong clock meets two targets."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from contextlib import closing

@@ -1,7 +1,5 @@
 """A target that is full, and one whose earlier states rot, in simulated time."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import AbstractContextManager, ExitStack
 from typing import Any

@@ -1,7 +1,5 @@
 """Chunks in segments survive crashes of a disk that reorders writes and loses what was not synced."""
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import cache
 

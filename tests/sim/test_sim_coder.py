@@ -1,7 +1,5 @@
 """The coder in simulated clusters: every change of form, and each race and fault, one at a time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

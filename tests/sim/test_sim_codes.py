@@ -1,7 +1,5 @@
 """Whole peers with an erasure code: random faults, and fixed scenarios. `test_sim_objects.py` has the controls."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

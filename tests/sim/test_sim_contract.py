@@ -1,7 +1,5 @@
 """Goal: the simulator's storage passes the same contract suites as the storage on a real disk."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Machines never found two clusters, whatever the order of starts, crashes and lost volumes, and need each rule for it."""
 
-from __future__ import annotations
-
 import pytest
 from click.testing import CliRunner
 

@@ -1,7 +1,5 @@
 """The simulator's small limits take effect everywhere, end with the run, and are counted truthfully."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 

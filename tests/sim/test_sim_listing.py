@@ -1,7 +1,5 @@
 """The checker of listings accepts correct pages and reports wrong ones."""
 
-from __future__ import annotations
-
 from tools.lab.sim.judges.linear import Op
 from tools.lab.sim.judges.listing import PageSeen, judge
 

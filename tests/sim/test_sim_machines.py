@@ -1,8 +1,6 @@
 """While status says that a machine may fail, every acknowledged chunk survives its loss. The simulator's judges check that
 at each acknowledgement and deletion, and each second against the real status. `test_sim_objects.py` has the controls."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from typing import Any

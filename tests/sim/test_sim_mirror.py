@@ -1,7 +1,5 @@
 """Two disks of one machine under clients, while they fail, return, are exchanged, and lose power in any order."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from contextlib import suppress

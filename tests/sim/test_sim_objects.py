@@ -1,7 +1,5 @@
 """Whole peers under random faults, in rings that change: stored objects stay, garbage goes, and each safeguard is needed."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from unittest.mock import AsyncMock

@@ -1,8 +1,6 @@
 """Goal: the simulator's time, tasks, network and disks behave as those of a real machine, and cause the faults that they
 should."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import random

@@ -1,7 +1,5 @@
 """Fixed scenarios for whole peers that random runs seldom reach. Each ends with all checks of the object simulator."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

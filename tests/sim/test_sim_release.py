@@ -1,7 +1,5 @@
 """A peer whose disk turns read-only ends only if the others can do without it, and then holds up no change of the ring."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """Goal: under all faults of the simulator, renames lose no file and double none."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

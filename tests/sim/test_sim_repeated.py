@@ -1,7 +1,5 @@
 """Requests that are repeated after their version was replaced. Seed 107 of the simulator of objects met the first."""
 
-from __future__ import annotations
-
 import asyncio
 from unittest.mock import AsyncMock, patch
 

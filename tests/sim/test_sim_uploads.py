@@ -1,7 +1,5 @@
 """Goal: uploads in parts stay correct under all faults of the simulator."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.effort import only, seeds

@@ -1,7 +1,5 @@
 """The protocol that keeps several versions of a key holds in any order of steps, and needs each of its rules."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from unittest.mock import AsyncMock, MagicMock, Mock

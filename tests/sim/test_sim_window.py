@@ -1,8 +1,6 @@
 """Whole peers meet faults between the writes of a put and their confirmation. Each run ends with disks that hold exactly
 what heads name."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import pytest

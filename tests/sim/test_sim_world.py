@@ -1,7 +1,5 @@
 """Registers keep their guarantees under every simulated fault, and runs can be repeated exactly."""
 
-from __future__ import annotations
-
 import io
 import os
 from collections import Counter

@@ -1,7 +1,5 @@
 """The time that a peer announces for fetching its chunks is about the time that it then takes."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Each model keeps its promises, breaks them without each of its rules, and reaches its interesting states."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Parts of a peer on their own, with stand-ins for what a whole peer passes to them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

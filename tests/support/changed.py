@@ -4,8 +4,6 @@ A package of the source concerns the folders of tests that have its name, those 
 changed module. A helper or a file of data concerns the tests that name it, directly or through other helpers.
 """
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

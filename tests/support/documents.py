@@ -1,7 +1,5 @@
 """Reads the documents: prose, anchors, examples, options."""
 
-from __future__ import annotations
-
 import re
 from functools import cache
 from pathlib import Path

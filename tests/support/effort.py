@@ -1,7 +1,5 @@
 """How large tests are: small, unless TEST_FULL is set. TEST_SEEDS and TEST_MINUTES set the length of soak tests."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable
 from typing import Any

@@ -1,7 +1,5 @@
 """Requests to S3, the API and WebDAV in which one query parameter or header has a given value. They name `box/a`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

@@ -6,8 +6,6 @@ clients go on, and an address that has to be dead, get their ports here: below t
 that are reserved against all other processes.
 """
 
-from __future__ import annotations
-
 import functools
 import itertools
 import random

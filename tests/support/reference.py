@@ -1,7 +1,5 @@
 """Generates docs/reference/ from the client's docstrings and from the OpenAPI document."""
 
-from __future__ import annotations
-
 import ast
 import dataclasses
 import inspect
@@ -9,6 +7,7 @@ import json
 import re
 import sys
 import textwrap
+from annotationlib import Format, get_annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from itertools import pairwise
@@ -170,7 +169,9 @@ def _async_methods() -> Iterator[str]:
 
 def _keywords(function: Any) -> list[inspect.Parameter]:
     return [
-        part for part in inspect.signature(function).parameters.values() if part.kind is part.KEYWORD_ONLY
+        part
+        for part in inspect.signature(function, annotation_format=Format.STRING).parameters.values()
+        if part.kind is part.KEYWORD_ONLY
     ]
 
 
@@ -228,14 +229,19 @@ def _class(cls: type) -> Iterator[str]:
         yield from _constructor(cls)
     texts = _field_texts(cls)
     fields = dataclasses.fields(cls) if dataclasses.is_dataclass(cls) else ()
-    rows = [[f"`{field.name}`", f"`{field.type}`", texts.get(field.name, "")] for field in fields]
+    types = {name: text for base in reversed(cls.__mro__) for name, text in _types(base).items()}
+    rows = [[f"`{field.name}`", f"`{types[field.name]}`", texts.get(field.name, "")] for field in fields]
     for name, _, member in _public_members(cls):
         if isinstance(member, property):
-            rows.append([f"`{name}`", f"`{member.fget.__annotations__['return']}`", _docstring(member)])
+            rows.append([f"`{name}`", f"`{_types(member.fget)['return']}`", _docstring(member)])
     yield _table("Attribute Type Description", rows)
     for name, _, member in _public_members(cls):
         if inspect.isroutine(member):
             yield from _function(f"{cls.__name__}.{name}", member, "####")
+
+
+def _types(owner: Any) -> dict[str, str]:
+    return get_annotations(owner, format=Format.STRING)
 
 
 def _constructor(cls: type) -> list[str]:
@@ -256,7 +262,7 @@ def _function(name: str, function: Any, level: str = "###") -> list[str]:
 
 
 def _signature(name: str, function: Any, *, returns: bool = True, keywords: bool = True) -> str:
-    signature = inspect.signature(function)
+    signature = inspect.signature(function, annotation_format=Format.STRING)
     parts = []
     for parameter in signature.parameters.values():
         if parameter.kind is parameter.KEYWORD_ONLY and not keywords:

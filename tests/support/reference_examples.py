@@ -1,8 +1,6 @@
 """The curl examples of the HTTP API's reference. `tests/cluster/gateway/api/test_api_examples.py` runs them in this
 order."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

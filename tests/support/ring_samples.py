@@ -1,7 +1,5 @@
 """Members and clusters for the tests of the ring, and checks of its tables."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from typing import Any

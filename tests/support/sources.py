@@ -1,7 +1,5 @@
 """The project's Python files, each read once."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import cache
 

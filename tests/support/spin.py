@@ -1,7 +1,5 @@
 """Runs Spin on a model in tests/spec. A search either ends with a verdict, or raises `Incomplete`."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The names that the source takes from those modules of the standard library whose contents depend on the build."""
 
-from __future__ import annotations
-
 import ast
 import re
 from functools import cache

@@ -1,7 +1,5 @@
 """A plugin of pytest that gives each test its target of make, its deadline and its random draws."""
 
-from __future__ import annotations
-
 import random
 import re
 import signal

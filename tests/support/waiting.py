@@ -1,7 +1,5 @@
 """Waiting for a condition that a test needs, on an event loop or without one."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

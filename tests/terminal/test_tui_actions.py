@@ -1,7 +1,5 @@
 """Actions on peers: the dialog shows the effects, nothing happens without a confirmation, and the result is reported."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 from unittest.mock import Mock

@@ -1,8 +1,6 @@
 """The app as a whole: layout at several sizes, keys, pages, and what it shows when peers fail. With canned events and a
 stopped clock."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import ClassVar
 from unittest import mock

@@ -1,7 +1,5 @@
 """Text from others cannot control the terminal, and different names look different."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

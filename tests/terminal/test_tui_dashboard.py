@@ -1,7 +1,5 @@
 """The overview's panels, and self-healing on it and on the Repair page."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

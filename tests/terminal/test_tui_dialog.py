@@ -1,7 +1,5 @@
 """Dialogs: the field or else Cancel has the focus, Escape cancels, and a required word must be typed exactly."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Page 6 lists all events in order, and does not scroll away while one reads."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from typing import Any
 

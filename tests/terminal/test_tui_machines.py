@@ -1,7 +1,5 @@
 """`atoll top` by machine: the tables, the actions on a machine, and one line for its death."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 from textual.pilot import Pilot

@@ -1,8 +1,6 @@
 """Page 7 browses buckets and objects with the real client. It overwrites files and deletes objects only after a
 confirmation."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Awaitable, Callable, Iterator

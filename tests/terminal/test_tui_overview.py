@@ -1,7 +1,5 @@
 """The overview page shows the cluster's health, what is wrong, what is being repaired, and what the operator can do."""
 
-from __future__ import annotations
-
 import math
 import re
 from typing import Any

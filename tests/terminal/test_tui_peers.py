@@ -1,7 +1,5 @@
 """The page of peers: all of them in any order, and the details of one peer, also if it does not answer."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,8 +1,6 @@
 """Goal: whole screens, made from recordings of a live cluster, look like the stored pictures, which a person has
 approved."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

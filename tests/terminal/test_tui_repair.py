@@ -1,7 +1,5 @@
 """Page 5 shows the workers of all peers as these report them, and sends commands only after a confirmation."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The page of the ring: every partition's state, changes in progress, a peer's partitions, and where a key is stored."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """Goal: a table with more rows than lines shows the whole width of each row."""
 
-from __future__ import annotations
-
 import asyncio
 
 from textual.app import App, ComposeResult

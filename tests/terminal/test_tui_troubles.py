@@ -1,7 +1,5 @@
 """Malformed answers are reported in the log, and no page waits for ever because of them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """The page of beliefs shows which peers consider which others alive, and never claims more agreement than was reported."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -4,8 +4,6 @@ Other machines may do the same at the same time. So every change is idempotent, 
 conflict.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """`atoll apply`, and what `atoll serve` calls for --apply and ATOLL_BUCKETS."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from pathlib import Path

@@ -4,8 +4,6 @@ Deleting a line undoes nothing, but whoever deletes `public` or `expire` expects
 line made a setting, so it may also have been made by hand. Therefore the user decides.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import suppress

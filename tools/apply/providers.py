@@ -1,7 +1,5 @@
 """Parses an identity provider's entry into the fields of its API route, except the secret."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from atoll.base.documents import as_list

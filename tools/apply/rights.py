@@ -4,8 +4,6 @@ APPLY-1  An entry that lifts somebody's last limit is applied after all others, 
     limit can move between a key, its user and a group without a moment in which none holds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, Final
 

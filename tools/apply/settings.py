@@ -1,7 +1,5 @@
 """Parses the settings in a bucket's entry, and expands their short forms."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping
 from contextlib import nullcontext, suppress

@@ -1,7 +1,5 @@
 """Reads and type-checks TOML tables. Errors say where in the file the mistake is."""
 
-from __future__ import annotations
-
 import difflib
 import os
 import re

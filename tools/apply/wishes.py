@@ -1,7 +1,5 @@
 """Reads and validates the whole file, with its secrets, without contacting a cluster."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Callable, Iterable, Mapping

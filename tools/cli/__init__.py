@@ -10,8 +10,6 @@ completing.py implements shell completion. Some commands, such as `atoll dev`, a
 commands share is in `tools.clikit`.
 """
 
-from __future__ import annotations
-
 from tools.cli.root import main
 
 __all__ = ["main"]

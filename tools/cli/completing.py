@@ -5,8 +5,6 @@ tabs. If there are no candidates, the shell completes file names. Earlier versio
 still answered in click's form.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from typing import Any

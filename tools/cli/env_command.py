@@ -1,7 +1,5 @@
 """`atoll env`: prints the variables that tell S3 clients a cluster's address and key."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -1,7 +1,5 @@
 """`atoll version` and `atoll completion`."""
 
-from __future__ import annotations
-
 import json
 import platform
 

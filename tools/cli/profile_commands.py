@@ -1,7 +1,5 @@
 """`atoll profile`: the clusters that this machine knows."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path

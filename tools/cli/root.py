@@ -1,8 +1,6 @@
 """All commands of `atoll`, imported when they are called. Also reads options from flags, environment and config file, and
 sets the exit code."""
 
-from __future__ import annotations
-
 import copy
 import inspect
 import io

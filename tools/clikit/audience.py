@@ -1,7 +1,5 @@
 """Says who outside the tenant sees the files that a command stores."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress

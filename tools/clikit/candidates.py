@@ -5,8 +5,6 @@ The cluster has `DEADLINE_S` to answer, and errors are not shown. If there are n
 names.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterable
 from dataclasses import replace

@@ -3,8 +3,6 @@
 A decorator adds them to a command. Their values are collected in one `Settings`, which `current()` returns.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field

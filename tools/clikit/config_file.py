@@ -14,8 +14,6 @@ command knows is an error, so that a misspelt option is not silently ignored. So
 command line.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime, time

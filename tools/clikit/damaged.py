@@ -1,7 +1,5 @@
 """Reads a cluster's list of damaged objects."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Finds the differences between two trees of files and objects in one pass over both, in bounded memory. No I/O here."""
 
-from __future__ import annotations
-
 import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator

@@ -1,7 +1,5 @@
 """Exit codes, and the one place where an exception is turned into one (docs/troubleshoot.md, "Exit codes")."""
 
-from __future__ import annotations
-
 import os
 import sys
 

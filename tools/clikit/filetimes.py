@@ -1,7 +1,5 @@
 """What a disk keeps of the times and modes of files. `peer.base.filetimes` keeps them in the metadata of objects."""
 
-from __future__ import annotations
-
 import os
 import sys
 from contextlib import ExitStack, suppress

@@ -6,8 +6,6 @@ SPELLING-1  A key reaches only a file or folder that its parent lists under exac
 Disks also refuse names, and a lookup does not tell which. `refusal` finds out by creating them.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

@@ -1,8 +1,6 @@
 """What people type who know `aws s3`, `mc` or `rclone`, and Atoll's way to do it. Used only for errors, so nothing here
 changes what a command line means."""
 
-from __future__ import annotations
-
 import difflib
 import re
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """Limits on bytes, objects and bandwidth: the options that set them, and their text."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from typing import Any

@@ -1,8 +1,6 @@
 """Reaches the peer of a data directory from its own machine, with the pass of that machine
 (`peer.identity.accounts.machine`)."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import time

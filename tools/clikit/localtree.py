@@ -8,8 +8,6 @@ a file whose name the disk takes for the same (SPELLING-1).
 When a folder is read, links in it are followed by default; `walk` detects loops.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import secrets

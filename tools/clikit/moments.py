@@ -1,7 +1,5 @@
 """Times in the past as people type them, for `--to` and `--at`. Without a zone they are local."""
 
-from __future__ import annotations
-
 import re
 from datetime import UTC, date, datetime, time, timedelta
 from typing import Any

@@ -1,7 +1,5 @@
 """Prints records as a table, json, jsonl or names, always to stdout."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence

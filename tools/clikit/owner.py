@@ -4,8 +4,6 @@ The number alone proves nothing, because the kernel reuses pids. The lock is loo
 instead could prevent a peer from starting at that moment.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Runs many transfers at once. The number is bounded, and the others go on if one fails."""
 
-from __future__ import annotations
-
 import signal
 import threading
 import time

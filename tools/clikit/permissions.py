@@ -5,8 +5,6 @@ TREE-1  A download gives the group and others no right that the stored mode lack
 TREE-2  A mode that only the umask has narrowed is no change, so machines with different umasks agree on a tree.
 """
 
-from __future__ import annotations
-
 import os
 
 from peer.base.filetimes import is_private

@@ -5,8 +5,6 @@ A prefix that looks like a path, a pattern or a list only gets a warning, becaus
 rule, in `buckets/prefixes.js`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

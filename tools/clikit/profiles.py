@@ -4,8 +4,6 @@ The file may contain comments and profiles that its user wrote. Each change is m
 a rename. If it raises, the file stays as it is.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

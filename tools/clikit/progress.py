@@ -1,8 +1,6 @@
 """Progress on stderr. On a terminal: bars with rate and time left. Otherwise: a line every ten seconds and one at the
 end."""
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

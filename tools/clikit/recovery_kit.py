@@ -4,8 +4,6 @@ Users keep kits in mails and notes, which wrap and quote lines, so parsing tries
 no error message quotes from them.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

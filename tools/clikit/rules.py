@@ -12,8 +12,6 @@ RULE-2  Only flags and arguments are refused. A value from the environment or a 
 An option that only permits or bounds something, such as --yes or --jobs, needs no rule: it holds in any case.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import wraps

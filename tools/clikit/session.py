@@ -1,7 +1,5 @@
 """Makes a client from the shared options, reads keys, and asks for confirmation."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator

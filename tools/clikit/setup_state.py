@@ -5,8 +5,6 @@ file also records whether this cluster was restored from a backup. It holds no s
 cannot be renamed. `atoll doctor` reads the file, too.
 """
 
-from __future__ import annotations
-
 import os
 from datetime import datetime
 from enum import Enum, auto

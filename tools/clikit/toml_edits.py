@@ -1,7 +1,5 @@
 """Changes the TOML files that people also edit by hand, and keeps their comments."""
 
-from __future__ import annotations
-
 from collections.abc import MutableMapping
 from contextlib import suppress
 from typing import Any

@@ -10,8 +10,6 @@ TREE-4  Links are made only on request, after everything else, and never in plac
 TREE-5  A folder wins over an empty object or file of its name. That is named once, and is no failure.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import stat

@@ -8,8 +8,6 @@ The text is first joined into one line, with the control character \\0 or \\1 in
 below, `[\\0\\1]` matches these two marks; it is not a backreference.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

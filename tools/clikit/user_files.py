@@ -1,7 +1,5 @@
 """Reads the policies and bucket settings that a user gives to a command. `atoll.base.documents` parses them."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

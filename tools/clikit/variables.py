@@ -4,8 +4,6 @@ Other programs share the environment, so a command refuses only a near miss of o
 their own cases, in `tools.cli.machine.mistakes`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterator, Mapping
 

@@ -1,7 +1,5 @@
 """Asks the container's own API, at ATOLL_ENDPOINT, with or without TLS."""
 
-from __future__ import annotations
-
 import json
 import os
 import ssl

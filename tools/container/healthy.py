@@ -4,8 +4,6 @@ It does not ask for readiness: some orchestrators kill an unhealthy container, a
 reason for that.
 """
 
-from __future__ import annotations
-
 from tools.container.ask import ask
 
 

@@ -6,8 +6,6 @@ there, and then becomes `atoll ARGUMENT...` with these keys.
 Keys alone found nothing: that takes the consent of all machines (peer/runtime/machine/enrollment.py).
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

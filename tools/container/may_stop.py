@@ -6,8 +6,6 @@ A StatefulSet with parallel start goes on with a rolling restart although a pod 
 disruption budget binds it.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import time

@@ -5,8 +5,6 @@ directory (`atoll dev start`, `atoll peer --data`), this one finds it by its pid
 with the rest. A peer that was removed from the ring is started only on request.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,8 +1,6 @@
 """`atoll dev`: a local cluster of real peers, shown live and stopped with Ctrl-C; and commands that break its peers on
 purpose."""
 
-from __future__ import annotations
-
 import random
 import shlex
 import signal

@@ -3,8 +3,6 @@
 Each step is checked: the tour ends with an error if the cluster does not do what the text says.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The address that signs the first operator of a dev cluster in without a password. It works once."""
 
-from __future__ import annotations
-
 import time
 from typing import TYPE_CHECKING
 

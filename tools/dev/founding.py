@@ -3,8 +3,6 @@
 `python -m tools.dev.founding DATA` does that for the layout saved in DATA, with the settings in its `ATOLL_` variables.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Sequence

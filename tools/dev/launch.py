@@ -6,8 +6,6 @@ because setting it between fork and exec of a process with threads may deadlock.
 that it has acknowledged (P2), and no parent would be left to enforce the deadline of a gentler signal.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import signal

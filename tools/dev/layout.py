@@ -4,8 +4,6 @@
 holds the options that the cluster was founded with. The running `atoll dev` holds the lock on `D/dev.lock`.
 """
 
-from __future__ import annotations
-
 import atexit
 import fcntl
 import json

@@ -4,8 +4,6 @@ Founds a cluster in a temporary directory, and saves its Ring page as an SVG. Th
 the Overview. Nothing in the pictures is drawn by hand.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os

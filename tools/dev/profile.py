@@ -1,7 +1,5 @@
 """The profile `dev`, by which commands in other terminals and directories find the running dev cluster."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import shlex

@@ -1,7 +1,5 @@
 """Damages a peer's disk on purpose: flips bits, or fills it."""
 
-from __future__ import annotations
-
 import os
 import random
 from pathlib import Path

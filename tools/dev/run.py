@@ -1,7 +1,5 @@
 """Runs a dev cluster from the first check until its last peer has ended: the work of `atoll dev`."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

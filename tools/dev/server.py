@@ -8,8 +8,6 @@ The socket lies in a directory that only this user can enter. DATA/dev.sock is a
 must be short.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

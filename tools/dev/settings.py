@@ -1,7 +1,5 @@
 """Which of the user's ATOLL_ variables the peers of `atoll dev` get."""
 
-from __future__ import annotations
-
 import os
 
 OF_DEV = frozenset(

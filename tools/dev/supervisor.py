@@ -7,8 +7,6 @@ or a signal comes, this process kills the peers and deletes the folder.
 As under `atoll serve`, the peers are forked, so the code is imported once, and they share the ports for clients.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import select

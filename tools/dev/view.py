@@ -1,7 +1,5 @@
 """The output of `atoll dev`: plain lines, or the panel below the live view."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """Syncs the keys of a bucket: copies what the target lacks, and deletes what the source has deleted since the last pass."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 import threading

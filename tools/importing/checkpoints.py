@@ -3,8 +3,6 @@
 A checkpoint is a tag on the target bucket, and holds for one source bucket and prefix. Format: docs/internals/formats.md.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """Copies one version: its bytes, which are verified, and its headers, tags, ACL and lock."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress

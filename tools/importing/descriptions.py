@@ -1,7 +1,5 @@
 """Reads the description of a version, which is immutable, and its attributes, which can change."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from contextlib import ExitStack

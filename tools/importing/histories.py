@@ -1,7 +1,5 @@
 """Lists the keys of a bucket in order, each with its versions."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections import deque
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Syncs one key: copies its missing versions in order, or deletes it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import AbstractContextManager, suppress
 from datetime import datetime

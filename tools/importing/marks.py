@@ -1,7 +1,5 @@
 """The mark, which records the settings that the import may change (IMPORT-3). Format: docs/internals/formats.md."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass, field
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """Matches the versions of a key at the target to their originals at the source."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from functools import cache

@@ -1,7 +1,5 @@
 """Translates a MinIO export into Atoll's policies, groups, users and access keys. No I/O."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Callable

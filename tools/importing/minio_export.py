@@ -1,7 +1,5 @@
 """Reads the zip that `mc admin cluster iam export` writes. No error shows a secret."""
 
-from __future__ import annotations
-
 import zipfile
 import zlib
 from datetime import datetime

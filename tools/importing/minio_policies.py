@@ -7,8 +7,6 @@ IMPORT-8  A rewritten policy allows no request that the original refuses. An All
     Deny is widened.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Runs the passes over one bucket."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from tools.clikit.parallel import Tally

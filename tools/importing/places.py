@@ -1,7 +1,5 @@
 """A thread-safe connection to an S3 store, with retries and failover between its addresses."""
 
-from __future__ import annotations
-
 import re
 import threading
 import time

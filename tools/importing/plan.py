@@ -1,7 +1,5 @@
 """Plans an import: lists the buckets, estimates their sizes, and finds those that cannot be copied."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial

@@ -1,7 +1,5 @@
 """Reports the differences between a bucket and its copy (IMPORT-1)."""
 
-from __future__ import annotations
-
 import threading
 from collections import defaultdict
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Reads, compares and writes each bucket setting. `setup` decides the order."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator

@@ -5,8 +5,6 @@ access, expires or locks, with the policy last. If a policy or public access blo
 is *relaxed* until the pass ends, but only for the bucket's tenant.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

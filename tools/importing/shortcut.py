@@ -4,8 +4,6 @@ The shortcut knows only success. After any other outcome, the caller repeats the
 retries, redirects and errors. Batches cannot serve an import: they have no conditions, MD5 ETags or checksums.
 """
 
-from __future__ import annotations
-
 import re
 import time
 import zlib

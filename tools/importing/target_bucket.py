@@ -1,7 +1,5 @@
 """Reads and writes the settings of a bucket at the target. `setup` decides which, and in what order."""
 
-from __future__ import annotations
-
 import threading
 from collections import defaultdict
 from collections.abc import Callable, Iterator

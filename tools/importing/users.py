@@ -8,8 +8,6 @@ IMPORT-10  Nothing that exists is changed. A user that exists gets keys only if 
     either has one of its keys from the export, or has no credentials at all.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections import Counter
 from collections.abc import Callable, Container, Iterator, Mapping

@@ -1,7 +1,5 @@
 """`atoll sim`: one group for all simulators. Each simulator is in the package of the code it runs."""
 
-from __future__ import annotations
-
 from importlib import import_module
 from typing import Any
 

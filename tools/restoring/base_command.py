@@ -3,8 +3,6 @@
 A state from an interruption of the backup may lack changes, so it gets a caveat, unless it is that of the exact time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime
 

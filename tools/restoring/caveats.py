@@ -3,8 +3,6 @@
 `wording` has the text for each kind. Those among the `notes` of a `choosing.choice.Verdict` do not change the exit code.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from enum import Enum, auto
 from typing import NamedTuple

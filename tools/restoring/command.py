@@ -4,8 +4,6 @@ After the base class's `prepare` has filled the plan, `run` prints the caveats, 
 It asks before it replaces, deletes or exposes anything. It then sends the data, and reports what is left to do.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import shlex
 import sys

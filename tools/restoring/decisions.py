@@ -1,8 +1,6 @@
 """The decisions of `atoll backup restore`, as pure functions: what it asks before it writes, its exit code, and which
 advice it ends with."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import NamedTuple

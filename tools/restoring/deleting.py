@@ -6,8 +6,6 @@ backed up stays.
 It also deletes the extra objects that an earlier full restore has recovered, under their own keys or new ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import batched
 from typing import Any

@@ -3,8 +3,6 @@
 Times in this package are microseconds since 1970 (UTC), and their names end in `_us`.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 from atoll.client.model import format_time

@@ -5,8 +5,6 @@ Its covered time equals the exact time, or is later. A full restore distrusts wh
 recovers files (`reading.recovering`), and withholds new access (`access.grants`).
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Sequence
 

@@ -1,7 +1,5 @@
 """A restore's plan has a `Part` for each bucket: which keys are restored, where to, and how much data that is."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 

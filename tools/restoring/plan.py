@@ -4,8 +4,6 @@ The plan does not keep the keys. It lists them once to count them, and the resto
 `versions`, to send them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 from atoll.errors import Invalid, NotFound

@@ -4,8 +4,6 @@ Each is looked up in the backup by its id, and its bytes are sent again. The clu
 keeps its metadata.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from typing import Any

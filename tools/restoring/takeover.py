@@ -1,7 +1,5 @@
 """Gathers the facts for the checks before a takeover, and formats the warnings. `peer.services.backup.takeover` decides."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from contextlib import closing

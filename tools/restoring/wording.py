@@ -10,8 +10,6 @@ number of files, which fill the placeholders:
 All other placeholders stand for its names; see `caveat_text`. A comment above a template tells the situation.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator
 

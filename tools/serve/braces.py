@@ -1,7 +1,5 @@
 """Expands the braces that no shell has expanded: `{1..4}`, MinIO's `{1...4}`, `{01..12}`, `{b..e}` and `{x,y}`."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

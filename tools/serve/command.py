@@ -1,7 +1,5 @@
 """`atoll serve`: runs a machine with all its disks. This module decides the options; peer/runtime/machine runs them."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Moves the databases of existing disks for `--rows`, with a question and progress, in `atoll serve` and `atoll setup`."""
 
-from __future__ import annotations
-
 import os
 import select
 import sys

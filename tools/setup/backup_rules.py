@@ -3,8 +3,6 @@
 The flag may name a backup that is known, say where a known backup has moved to, or ask for a new one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from enum import Enum, auto
 from typing import NamedTuple

@@ -4,8 +4,6 @@ They cover the machine, its disks and options, the backup's location, and the pa
 predicts the resulting ring, so that setup can show capacity and fault tolerance in advance.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import secrets

@@ -1,7 +1,5 @@
 """The command `atoll setup`: its flags, and the sequence of plan, questions, confirmation and changes."""
 
-from __future__ import annotations
-
 import os
 import stat
 import sys

@@ -3,8 +3,6 @@
 The drill's phase is RUNNING at first, ENDING during the run that ends it, and NONE afterwards.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from enum import Enum, auto
 

@@ -5,8 +5,6 @@ nothing is encrypted. So every line that systemd would drop, or read differently
 quotes a line, because it may hold a secret.
 """
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Collects the inputs of `atoll setup`'s plan as immutable values, so that the planning itself needs no I/O."""
 
-from __future__ import annotations
-
 import asyncio
 import glob
 import os

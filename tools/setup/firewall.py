@@ -3,8 +3,6 @@
 `atoll setup` prints the result as a warning. It never changes a firewall.
 """
 
-from __future__ import annotations
-
 import re
 import socket
 from collections.abc import Collection, Iterator, Sequence

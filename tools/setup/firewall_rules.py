@@ -1,7 +1,5 @@
 """Parses the rules of ufw and firewalld, and decides which of Atoll's ports they block. Does no I/O."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from contextlib import suppress

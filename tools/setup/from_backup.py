@@ -5,8 +5,6 @@ they have. A drill's own kit names none of those others. A backup that is read w
 never taken over.
 """
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 
 from atoll.errors import AtollError, Conflict, NotFound, Unavailable

@@ -4,8 +4,6 @@ A member's directory stores the options that its peer last ran with, so they sur
 here changes the machine.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -8,8 +8,6 @@ A key comes from the machine (`host.secrets`), from a kit, or is newly generated
 old, but an invitation was just printed.
 """
 
-from __future__ import annotations
-
 from tools.clikit.recovery_kit import CLUSTER, KIT, MASTER, ROOT, Kit
 from tools.clikit.setup_state import PendingWork, Task
 from tools.setup import system

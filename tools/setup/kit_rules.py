@@ -4,8 +4,6 @@ The cluster does not store its backups' private keys, so a new kit can be comple
 `state.edition`, setup can tell whether the newest kit is outdated without reading it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from enum import Enum, auto
 from typing import NamedTuple

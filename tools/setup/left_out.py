@@ -5,8 +5,6 @@ at the restore, and again if a later run makes the restored cluster write to it.
 as "the backup at /mnt/usb has newer files". Their texts are saved, so that later runs of setup can repeat them.
 """
 
-from __future__ import annotations
-
 from tools.restoring.caveats import Caveat, CaveatKind
 from tools.restoring.choosing.choice import Verdict
 from tools.restoring.wording import caveat_text

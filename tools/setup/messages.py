@@ -1,7 +1,5 @@
 """Turns the decisions of `rules` and `kit_rules` into error messages, warnings and advice."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Mapping
 from pathlib import Path

@@ -5,8 +5,6 @@ options that it last ran with. This module converts all of them to one form, `Op
 atoll.toml uses, such as `public-url`. `PeerConfig` holds the same options as typed fields, under other names.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import fields

@@ -3,8 +3,6 @@
 The plan does no I/O. It reads `facts`, and updates `state`, which the caller saves.
 """
 
-from __future__ import annotations
-
 from copy import deepcopy
 from dataclasses import dataclass
 from datetime import datetime

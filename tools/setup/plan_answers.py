@@ -1,7 +1,5 @@
 """Derives a machine's options and secrets from the user's answers, and puts them in the plan of `atoll setup`. No I/O."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from atoll.base.addresses import address_text, is_loopback

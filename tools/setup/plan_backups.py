@@ -1,7 +1,5 @@
 """Applies --backup to the plan of `atoll setup`, and decides to which backup folders this machine writes. Does no I/O."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from peer.services.backup.target.store import Address

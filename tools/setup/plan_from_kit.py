@@ -3,8 +3,6 @@
 As a rule, the kit only supplies what the machine lacks.
 """
 
-from __future__ import annotations
-
 from tools.clikit.recovery_kit import KEYS
 from tools.clikit.setup_state import DrillPhase, Task
 from tools.setup.options import (

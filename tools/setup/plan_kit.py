@@ -1,7 +1,5 @@
 """Completes the recovery kit in the plan of `atoll setup`, and decides whether it is written. Does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from atoll.errors import Conflict, Invalid

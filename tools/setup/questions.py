@@ -4,8 +4,6 @@ Only what no flag has answered is asked. Each answer is validated at once, and a
 earlier answers as defaults.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from copy import deepcopy

@@ -3,8 +3,6 @@
 All functions are pure. Most return either a decision or a `Refusal`, which names an error message.
 """
 
-from __future__ import annotations
-
 import itertools
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Runs `atoll setup` for one plan: checks it, describes it to the user, applies it, and verifies the result."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress

@@ -3,8 +3,6 @@
 Each step can be repeated, so that the next run can finish an interrupted one (SETUP-3).
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable

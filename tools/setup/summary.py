@@ -1,7 +1,5 @@
 """The texts that `atoll setup` prints about its plan: a summary for the user to confirm, and hints at the end."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from atoll import __version__

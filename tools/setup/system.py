@@ -1,7 +1,5 @@
 """The operating system as `atoll setup` uses it: commands, the service's user, file ownership, and the systemd unit."""
 
-from __future__ import annotations
-
 import fcntl
 import grp
 import os

@@ -4,8 +4,6 @@ Backups are read using only the recovery kit, which shows that the kit will work
 int return an exit code.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from contextlib import suppress

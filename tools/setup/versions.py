@@ -3,8 +3,6 @@
 A peer's hello tells its wire level, so this works while this machine's service is stopped.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import Iterable, Iterator, Sequence

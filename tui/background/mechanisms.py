@@ -1,7 +1,5 @@
 """The four mechanisms of self-healing, in the peers' own words, for the overview and the Repair page. Pure."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from rich.text import Text

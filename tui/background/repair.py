@@ -1,7 +1,5 @@
 """Page 5: the mechanisms of self-healing, the background workers of every peer, and the actions on them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import partial
 from typing import TYPE_CHECKING, ClassVar

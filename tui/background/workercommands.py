@@ -1,7 +1,5 @@
 """The commands to a background worker: the question before one, and the result after it. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from math import isfinite

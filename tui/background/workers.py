@@ -3,8 +3,6 @@
 A sum is unknown if a peer did not report its part, since a missing value is not zero (VIEW-1).
 """
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Sequence

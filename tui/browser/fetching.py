@@ -1,7 +1,5 @@
 """The object browser's downloads, one at a time. An existing file is overwritten only after a confirmation."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable

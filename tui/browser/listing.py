@@ -4,8 +4,6 @@ PAGE-1  A listing is never loaded whole: the next page is requested when its end
 PAGE-2  Keys are data: they are shown escaped (tui/clean.py), and relative to the current prefix.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Page 7: the object browser. Each request runs in a worker, so that the screen never blocks."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, ClassVar

@@ -1,7 +1,5 @@
 """Everything known about one object, as lines: from its head and from GET /v1/cluster/ring/lookup. Pure."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from tui import reading

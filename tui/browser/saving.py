@@ -1,7 +1,5 @@
 """The file that a download is saved to, and its progress. A key is not a safe path, so only its last part is used."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The dialog of an action on a peer or on the cluster, and the base of the pages on which a peer can be selected."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import partial
 from typing import TYPE_CHECKING, ClassVar

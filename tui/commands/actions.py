@@ -3,8 +3,6 @@
 Only `ask` does I/O. The dialog first shows the plan of the peer that answers, and then the result.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Deliberate failures in clusters that `atoll dev` runs: commands of the palette, such as "freeze peer-2"."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Final

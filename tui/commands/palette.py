@@ -1,7 +1,5 @@
 """The command palette: the commands of the app and of the current page, found by name."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import partial
 from types import MappingProxyType

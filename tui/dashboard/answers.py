@@ -1,7 +1,5 @@
 """The four questions that users ask about a cluster, with their answers, in as few lines as the terminal's width allows."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 

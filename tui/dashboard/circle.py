@@ -7,8 +7,6 @@ are on their way, open where no majority of the owners is up. So nothing depends
 written, the band is made of the peers' labels.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass

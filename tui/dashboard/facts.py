@@ -1,7 +1,5 @@
 """The figures of the overview's Storage panel: space, backups and partitions. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """The text of the overview's first panel: the four answers, what is wrong, and what to do. Pure."""
 
-from __future__ import annotations
-
 from itertools import zip_longest
 
 from rich.text import Text

@@ -1,7 +1,5 @@
 """The overview's table of peers: each one's disk, its load, and the hints that wait for it. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

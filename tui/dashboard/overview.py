@@ -1,7 +1,5 @@
 """Page 1: a dashboard of the cluster's health, ring, peers, self-healing, storage, traffic and events."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import ClassVar

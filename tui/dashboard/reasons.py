@@ -1,7 +1,5 @@
 """What is wrong, whether copies are missing, and what to do about it, in the API's own sentences with their codes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from textwrap import wrap
 from typing import TYPE_CHECKING, NamedTuple

@@ -1,7 +1,5 @@
 """The widget that draws the ring on the overview, fitted to its size."""
 
-from __future__ import annotations
-
 from itertools import groupby, pairwise
 
 from rich.text import Text

@@ -11,8 +11,6 @@ The panels cover the page without gap or overlap. A large terminal has the arran
                                  events
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import IntEnum
 

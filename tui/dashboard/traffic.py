@@ -1,7 +1,5 @@
 """The rates of requests, bytes and errors, as graphs that fill their panel. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 

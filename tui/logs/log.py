@@ -1,7 +1,5 @@
 """Page 6: the journals of all peers as one, and messages of this program itself."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterable
 from typing import ClassVar

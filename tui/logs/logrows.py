@@ -5,8 +5,6 @@ that follow, separated by commas, of which one must match. Any other word may oc
 any witness.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime, time, timedelta

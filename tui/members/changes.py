@@ -1,7 +1,5 @@
 """What gossip has noticed about each peer, from the journal: sentences, and the columns beside the matrix. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime

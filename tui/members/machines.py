@@ -3,8 +3,6 @@
 A machine, and a disk without a member, is a `Peer` of another `kind`, so that tables and actions treat all alike.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, cast

@@ -5,8 +5,6 @@ A cell is the glyph of a state, reversed where it differs from what most observe
 row marks a difference in it, so that nothing depends on colour.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, ClassVar

@@ -3,8 +3,6 @@
 Fields that a newer peer reports and this version does not know are shown under their names in the API.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Page 2: the table of peers, and below it the selected one. Enter gives the whole page to that peer."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial

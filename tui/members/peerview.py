@@ -1,7 +1,5 @@
 """The details of the selected peer, and its latest events. A peer that is opened is asked for more every other second."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import cast
 

@@ -3,8 +3,6 @@
 A text sums the peers that have reported its figure, and is empty if none has (VIEW-1).
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Literal

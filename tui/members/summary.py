@@ -1,7 +1,5 @@
 """A few lines about a peer, a machine or a disk, and the entries of the journal that concern it. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Page 4: the state of each peer in gossip, what the peers think of each other, and the latest changes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, ClassVar
 

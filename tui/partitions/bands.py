@@ -5,8 +5,6 @@ the same owners are put side by side, and a peer keeps to one band where it can.
 the place of the copies. Once the bands are drawn, they are not sorted anew: that would look as if all data had moved.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from operator import ne

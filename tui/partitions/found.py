@@ -3,8 +3,6 @@
 What the peer did not report is unknown, such as `holds` if it is null.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

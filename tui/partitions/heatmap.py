@@ -1,7 +1,5 @@
 """How a cell of the map looks. One that stands for several partitions has the health of the worst of them. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Asks a peer where a key is stored, and repeats the request every few seconds while the answer is shown."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 

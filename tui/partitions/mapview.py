@@ -3,8 +3,6 @@
 The map is drawn again only when its contents or its size change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache

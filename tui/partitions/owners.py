@@ -3,8 +3,6 @@
 The web UI has the same logic in `control/ring/owners.js`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace

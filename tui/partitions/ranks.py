@@ -12,8 +12,6 @@ HEAT-1  A partition is never ranked better than it is. What was not reported is 
     counts. With an erasure code, missing fragments can make the class worse.
 """
 
-from __future__ import annotations
-
 from array import array
 from base64 import b64decode
 from binascii import Error

@@ -1,7 +1,5 @@
 """Page 3: the map of all partitions: which peer owns what, what moves, what lacks copies, and where a key is stored."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import ClassVar
 

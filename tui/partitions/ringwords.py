@@ -1,7 +1,5 @@
 """The texts beside the map of partitions: the legend, the progress of a change, the partition under the cursor. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 
 from rich.text import Text

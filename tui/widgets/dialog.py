@@ -5,8 +5,6 @@
 `push_screen_wait` needs a worker (`run_worker`). A long question scrolls; the buttons stay in place.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import ClassVar, TypeVar
 

@@ -1,7 +1,5 @@
 """The line of keys below every page."""
 
-from __future__ import annotations
-
 from textual.content import Content
 from textual.events import Click
 from textual.widget import Widget

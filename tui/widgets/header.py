@@ -1,7 +1,5 @@
 """The lines above every page: the verdict, which peer's view is shown, and the pages. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from rich.text import Text

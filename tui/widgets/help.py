@@ -1,7 +1,5 @@
 """The keys of the current page, and what its drawings mean. Any key closes it, except those that scroll."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from rich.text import Text

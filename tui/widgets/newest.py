@@ -1,7 +1,5 @@
 """The newest lines of the journal, below a page. Equal messages of several peers are one line."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -4,8 +4,6 @@ In a narrow terminal the least important columns are left out first. The cursor 
 `Rows.Moved` and `Rows.Chosen` (Enter, or a click) report what the user does.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from typing import ClassVar

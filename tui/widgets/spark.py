@@ -1,7 +1,5 @@
 """Values over time, and parts of a whole, as characters. Pure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from math import ceil
 

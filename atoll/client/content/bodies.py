@@ -5,8 +5,6 @@ iterator can be read only once, so its first bytes are kept in memory: a short b
 used is bounded.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator, Sequence

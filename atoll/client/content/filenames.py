@@ -1,7 +1,5 @@
 """The names that Windows does not take for the name of a file."""
 
-from __future__ import annotations
-
 import re
 import sys
 

@@ -1,7 +1,5 @@
 """Writes a downloaded object to a path, which may be a new or existing file, a link to one, a device or a pipe."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

@@ -1,7 +1,5 @@
 """The media type of a file, by its name."""
 
-from __future__ import annotations
-
 import mimetypes
 import os
 import threading

@@ -3,8 +3,6 @@
 A name says which process writes the file, so that a download never removes the files of one that is still running.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import socket

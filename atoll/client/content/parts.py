@@ -5,8 +5,6 @@ parts as a file with the same bytes, an interrupted upload can be recognised by 
 can be computed from its bytes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Cuts bodies into parts (`parts`). Each part can be sent more than once, even if the body is a stream."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path

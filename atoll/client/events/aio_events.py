@@ -1,7 +1,5 @@
 """Reads the events of one peer with aiohttp, for following.py."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Mapping
 
 import aiohttp

@@ -9,8 +9,6 @@ client left that one (both None at first). `unreachable` {"failures": [[url, why
 The client goes on trying all peers, without end.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterable, Iterator, Mapping

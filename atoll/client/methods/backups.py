@@ -1,7 +1,5 @@
 """The cluster's backups: their record, and the operations of both clients. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Buckets and their settings: the operations of both clients. No I/O."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import replace

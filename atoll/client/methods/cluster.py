@@ -1,7 +1,5 @@
 """The cluster, its peers and the ring: the operations of both clients. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace

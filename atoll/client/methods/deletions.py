@@ -1,7 +1,5 @@
 """Deletes many objects with few requests: which objects to name in each, and which to try again. No I/O."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Moves of folders that the cluster carries out by itself. No I/O."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Mapping
 from dataclasses import dataclass

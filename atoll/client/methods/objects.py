@@ -3,8 +3,6 @@
 The functions make the calls for what each client does in its own way: to put objects, and to list versions.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace

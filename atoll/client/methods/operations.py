@@ -10,8 +10,7 @@ both clients, with the same arguments and docstring: one that blocks, and a coro
     info = await async_client.bucket("photos")      # of an AsyncClient
 """
 
-from __future__ import annotations
-
+from annotationlib import Format, call_annotate_function
 from collections.abc import Callable, Coroutine, Sequence
 from functools import partial, wraps
 from inspect import isgeneratorfunction
@@ -28,8 +27,8 @@ class Operation[**P, T]:
     def __init__(self, make: Callable[Concatenate[Any, P], Call[T] | Steps[T]]) -> None:
         """Keep `make`, and change its return annotation from Call[T] or Steps[T] to T, for help()."""
         self.make: Callable[Concatenate[Any, P], Any] = make
-        returned = make.__annotations__["return"]  # Call[T] or Steps[T], but help() shall show T
-        make.__annotations__["return"] = returned[returned.index("[") + 1 : -1]
+        if declared := make.__annotate__:
+            make.__annotate__ = lambda _: _with_result_type(call_annotate_function(declared, Format.STRING))
 
     # These are the types of the methods. `BlockingClient` and `CoroutineClient` replace the operations by them.
 
@@ -50,6 +49,11 @@ class Operation[**P, T]:
         return self
 
 
+def _with_result_type(annotations: dict[str, str]) -> dict[str, str]:
+    returned = annotations["return"]
+    return annotations | {"return": returned[returned.index("[") + 1 : -1]}
+
+
 def _add_methods(client: type, method: Callable[[Callable[..., Any], str], Callable[..., Any]]) -> None:
     """Replace each Operation that the class `client` inherits by a method. `method` makes it from the operation's
     function and the name of the client's method that runs its result."""
@@ -58,7 +62,6 @@ def _add_methods(client: type, method: Callable[[Callable[..., Any], str], Calla
         if isinstance(member, Operation):
             make = member.make
             made = wraps(make)(method(make, "_run_steps" if isgeneratorfunction(make) else "_run"))
-            made.__annotations__ = make.__annotations__  # `wraps` copies the unchanged ones
             setattr(client, name, made)
 
 

@@ -1,7 +1,5 @@
 """Buckets as they were at an earlier time: the records of a rewind, and its call. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime

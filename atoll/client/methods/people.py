@@ -1,7 +1,5 @@
 """Users, tenants, access keys and targets of notifications: records, and the operations of both clients. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime

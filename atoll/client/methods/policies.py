@@ -1,7 +1,5 @@
 """Policies and groups: records, and the operations of both clients. No I/O."""
 
-from __future__ import annotations
-
 import unicodedata
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field

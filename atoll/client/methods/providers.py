@@ -1,7 +1,5 @@
 """Providers of OpenID Connect: the operations of both clients. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

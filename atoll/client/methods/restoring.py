@@ -1,7 +1,5 @@
 """The steps of a restore from a backup: their call, and what the cluster answers. No I/O."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The connections of an AsyncClient. They are aiohttp's, and belong to one process and one event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncGenerator, Callable

@@ -1,7 +1,5 @@
 """Runs `pulse` for an asynchronous client, with a timer while there are requests, and a task for each probe."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import AsyncGenerator

@@ -6,8 +6,6 @@ connections, answers that arrive while the body is still being sent, and errors 
 the request.
 """
 
-from __future__ import annotations
-
 import http.client
 import math
 import os

@@ -1,7 +1,5 @@
 """A limit on the bytes that a blocking client sends and receives, for `--limit`. Not part of the public interface."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

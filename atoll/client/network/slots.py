@@ -1,7 +1,5 @@
 """Limits the open connections of a client. Requests wait until one is free."""
 
-from __future__ import annotations
-
 import queue
 import sys
 from contextlib import suppress

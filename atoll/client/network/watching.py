@@ -1,7 +1,5 @@
 """Runs `pulse` for a blocking client, in a thread that exists while there are requests."""
 
-from __future__ import annotations
-
 import http.client
 import threading
 from collections.abc import Callable

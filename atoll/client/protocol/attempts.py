@@ -20,8 +20,6 @@ The rules:
   begins that would exceed the patience if it took as long.
 """
 
-from __future__ import annotations
-
 import enum
 import errno
 from collections.abc import Callable, Collection

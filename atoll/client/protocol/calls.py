@@ -4,8 +4,6 @@
 separately. Downloads are in transfer.py, because their bytes are streamed.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Generator, Mapping
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """The state and the decisions that both clients share: credentials, known peers, and what an answer means. No I/O."""
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence

@@ -5,8 +5,6 @@ ONCE-1  Such a write is never sent again after it may have been applied, because
     show, it may have been replaced or be under way, so its outcome is unknown.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 

@@ -5,8 +5,6 @@ those of the last one. After a failure a peer is passed over for a time that dou
 left, it is asked all the same.
 """
 
-from __future__ import annotations
-
 import re
 import threading
 from collections import deque

@@ -15,8 +15,6 @@ time until they answer.
     PULSE-4  While its probes say that disks are spinning up, a request waits beyond its deadline, up to MAX_SPIN_UP_S.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import threading

@@ -3,8 +3,6 @@
 The blocking and the asynchronous client share this module, so both encode keys and read errors in the same way.
 """
 
-from __future__ import annotations
-
 import enum
 import json
 import re

@@ -1,7 +1,5 @@
 """The asynchronous download of one object, and the body of an asynchronous upload."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping

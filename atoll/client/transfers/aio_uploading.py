@@ -1,7 +1,5 @@
 """Sends one body in parts for an AsyncClient, in the same way as `uploading`."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 

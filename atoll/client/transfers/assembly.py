@@ -11,8 +11,6 @@ metadata. An upload without parts is resumed only if it is that of a file, whose
 was modified.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial

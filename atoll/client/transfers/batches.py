@@ -5,8 +5,6 @@ MANY-2  An object that a batch has not done is sent alone, so refusals are repor
     the cluster unavailable, after the usual retries, is that the error of each object.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """A blocking download of one object. If a peer fails, it goes on at another one."""
 
-from __future__ import annotations
-
 import io
 import os
 from collections.abc import Callable, Iterator

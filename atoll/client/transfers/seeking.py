@@ -1,7 +1,5 @@
 """An object as a binary file that can seek. It is read by downloads of ranges, which must all have the same ETag."""
 
-from __future__ import annotations
-
 import errno
 import io
 import operator

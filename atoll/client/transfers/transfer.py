@@ -1,7 +1,5 @@
 """Verifies uploads by their ETags, and keeps the state of a download that may go on at another peer. No I/O."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Iterator, Mapping

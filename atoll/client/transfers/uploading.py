@@ -1,7 +1,5 @@
 """Sends one body in parts, several at a time. `assembly` makes the requests. `aio_uploading` does the same for asyncio."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait

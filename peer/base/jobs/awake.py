@@ -4,8 +4,6 @@ Use it for deadlines that only limit how long a request waits for others: they a
 for a deadline on which another peer relies, or for the age of what is cached.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

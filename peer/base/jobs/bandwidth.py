@@ -7,8 +7,6 @@ shared place, so one that works alone gets the whole rate.
 Rows do not wait behind chunks, or a change of the ring would take as long as a rebuild. Later chunks make up for them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection
 from contextlib import AbstractAsyncContextManager, nullcontext

@@ -17,8 +17,6 @@ from the moment at which it happens. CLOCK_BOOTTIME would not do: it misses the 
 length of a suspend from the very clock that is in doubt.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from statistics import median_low
 from typing import Final, NamedTuple

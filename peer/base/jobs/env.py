@@ -3,8 +3,6 @@
 A real peer (`peer.runtime.realenv`) and the simulator each implement `Env`.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any, Protocol

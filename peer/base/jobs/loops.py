@@ -25,8 +25,6 @@ The threads of `peer.storage` are not started again: if one that writes fails, t
 a machine, which systemd or the container's runtime restarts.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable

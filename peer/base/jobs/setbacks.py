@@ -9,8 +9,6 @@ CLOCK-7  The floor lacks the time for which the machine was off. So does a clock
     much they were wrong, and lifecycle rules count from the corrected date. That can only delay a rule.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, NamedTuple

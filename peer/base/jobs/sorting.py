@@ -1,7 +1,5 @@
 """An external merge sort of byte strings, for passes that visit more items than fit in memory in another order."""
 
-from __future__ import annotations
-
 import heapq
 import logging
 import zlib

@@ -8,8 +8,6 @@ A hard disk is exhausted by far fewer requests than a processor. So while reads 
 makes a peer busy, a worker does one thing at a time, and its pause matches even a piece that took seconds.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable
 

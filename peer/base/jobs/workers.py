@@ -19,8 +19,6 @@ WORK-7  The workers of a machine together keep to the operator's limit on bytes 
     may then wait for long, but holds nothing that clients need.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

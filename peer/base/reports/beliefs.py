@@ -1,7 +1,5 @@
 """Reads the peers' views of who is alive (`View`), for `peer.health.status.opinions` and the terminal UI."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Reads the answer to `GET /v1/cluster`. Peers and clients share these rules, so that they show the same."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 

@@ -3,8 +3,6 @@
 Peers and clients share these rules, so that they show the same.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """What a peer tells other peers about itself, as its answer to the message INFO."""
 
-from __future__ import annotations
-
 from typing import NotRequired, TypedDict
 
 from peer.base.reports import records

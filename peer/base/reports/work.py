@@ -5,8 +5,6 @@ Peers send these sums. The terminal UI makes its own only for one peer, or for t
 In the API's records, `worker` is the name of the kind, and `part` the fraction of its current pass that a worker has done.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 

@@ -1,7 +1,5 @@
 """Parses JSON bodies and query parameters into the types that their routes declare."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from contextlib import suppress

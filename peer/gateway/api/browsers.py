@@ -4,8 +4,6 @@ BASIC-1  A browser is never challenged for an access key. It would keep the key,
     cause. In case a browser has a key anyway, the JSON API refuses Basic from other sites.
 """
 
-from __future__ import annotations
-
 from atoll.errors import Denied
 from peer.gateway.api.context import Call
 

@@ -1,7 +1,5 @@
 """The services that the API's handlers use, and the operation names under which requests are counted."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Awaitable, Callable

@@ -5,8 +5,6 @@ query, and the result is the response. The docstring is for users of the API. Di
 (`description`) both derive from the declaration. Signatures are read at first use, so that peers start fast.
 """
 
-from __future__ import annotations
-
 import inspect
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence

@@ -4,8 +4,6 @@ Handlers' docstrings describe operations, and the docstrings of types and of the
 are read from the source, which takes a moment: call `document` in a thread.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 import json

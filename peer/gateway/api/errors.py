@@ -1,7 +1,5 @@
 """Errors as JSON."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

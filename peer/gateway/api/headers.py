@@ -1,7 +1,5 @@
 """Documents the headers about objects, and parses and formats Atoll's own."""
 
-from __future__ import annotations
-
 import re
 from typing import Any, Final
 from urllib.parse import quote, urlencode

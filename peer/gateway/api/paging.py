@@ -1,7 +1,5 @@
 """Pages of records: the parameters `after` and `limit`, and the field `next`."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import Meta

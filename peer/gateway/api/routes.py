@@ -3,8 +3,6 @@
 Raw paths are decoded exactly once, so keys like `..`, `a//b`, `%2F` or `/x` arrive byte for byte.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

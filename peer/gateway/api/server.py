@@ -1,7 +1,5 @@
 """The API's server: checks credentials, passes requests to their handlers (`routes`), and renders errors as JSON."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from aiohttp import hdrs, web

@@ -1,7 +1,5 @@
 """Tells S3 clients that use the API's port where the S3 port is. The error is XML, because they display only that."""
 
-from __future__ import annotations
-
 from html import escape
 
 from atoll.errors import Invalid

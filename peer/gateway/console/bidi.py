@@ -1,8 +1,6 @@
 """Characters that change the order in which text is shown: with one of them, the name of a program can seem to end with
 `.txt`. `web/core/visible.js` does the same for the page."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -8,8 +8,6 @@ CONSOLE-3  Only pages of members can send requests with credentials of this clus
     only to ask for a pass (`peer.gateway.api.accounts.console`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

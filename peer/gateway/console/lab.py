@@ -4,8 +4,6 @@ Only the user who runs `atoll dev` can use the socket. Other clusters have none.
 command and answer are one line of JSON each.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Mapping

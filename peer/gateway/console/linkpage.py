@@ -5,8 +5,6 @@ It contains its style and scripts, so it also works where only the links can be 
 Every name in it is escaped.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

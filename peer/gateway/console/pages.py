@@ -5,8 +5,6 @@ They are served as they are in the repository, with two changes. Comments are re
 first view would load; lines keep their numbers. The style sheets are joined into one, without indentation.
 """
 
-from __future__ import annotations
-
 import gzip
 import hashlib
 import re

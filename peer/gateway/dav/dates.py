@@ -1,7 +1,5 @@
 """Conditions by date. Clients set the times of files, so different content may have the same time."""
 
-from __future__ import annotations
-
 import zlib
 from dataclasses import dataclass
 

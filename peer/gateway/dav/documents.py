@@ -1,7 +1,5 @@
 """The XML of WebDAV: reads requests within limits, and writes answers, in which `D:` stands for the namespace `DAV:`."""
 
-from __future__ import annotations
-
 import html
 import re
 from collections.abc import AsyncIterator, Mapping

@@ -1,7 +1,5 @@
 """Refuses the deletion that follows a failed upload (`quirks.DELETES_AFTER_FAILURE`)."""
 
-from __future__ import annotations
-
 import hashlib
 from collections import OrderedDict
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """GET, HEAD and PUT."""
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -5,8 +5,6 @@ DAVTREE-1  Work on a folder succeeds only if it is done for every key. Otherwise
 DAVTREE-2  The gate judges the first MAX_CHECKED keys before anything changes, and each key when its turn comes.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress

@@ -4,8 +4,6 @@ DAVLOCK-3  A token counts only in requests of the user who took the lock. Nobody
 DAVLOCK-5  Locks do not stop the page or S3. But the holder cannot overwrite what these have stored since the lock began.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The If header (RFC 4918, section 10.4). It holds if all terms of one of its clauses do."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container
 from typing import Final, NamedTuple

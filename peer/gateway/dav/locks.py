@@ -4,8 +4,6 @@ DAVLOCK-4  Only a sender that may write there takes, renews or ends a lock. One 
     is not stored, because Windows hangs without one.
 """
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from itertools import islice

@@ -5,8 +5,6 @@ DAVLOCK-2  Locks go by the cautious time (CLOCK-2), so one machine's wrong clock
     far longer than MAX_TIMEOUT_S was dated by a wrong clock, and is void.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, NamedTuple

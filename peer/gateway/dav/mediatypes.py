@@ -1,7 +1,5 @@
 """Media types by the extensions of files. Most WebDAV clients send none, or the same one for every file."""
 
-from __future__ import annotations
-
 from atoll.base.mediatypes import type_by_name
 from peer.gateway.api.headers import DEFAULT_TYPE
 

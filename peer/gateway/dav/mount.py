@@ -4,8 +4,6 @@ Proxies send X-Forwarded-Prefix in two senses. A prefix that ends in `dav` or `/
 stripped from in front of it.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final
 

@@ -4,8 +4,6 @@ DAVTREE-3  A folder that is moved or copied onto another merges with it, as on t
     first, but after an interrupted move that holds the only copy of some files, and clients repeat with `Overwrite: T`.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from contextlib import suppress
 from typing import Final

@@ -6,8 +6,6 @@ DAVNAME-1  Different segments have different names, and each name leads back to 
     that people choose from being read as aliases.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from typing import Final

@@ -4,8 +4,6 @@ DAVTIME-1  The time is changed in place, and only in the version that was judged
     version, unless the sender has just stored it. A version with an object lock never loses a time that it has.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

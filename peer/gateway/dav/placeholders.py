@@ -4,8 +4,6 @@ PLACEHOLDER-1  A version is removed as a placeholder only if WebDAV has stored i
     same user has replaced it soon after. It stays if it has tags or an object lock, or if a policy forbids its removal.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

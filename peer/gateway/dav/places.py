@@ -1,7 +1,5 @@
 """What a path or a Destination names: `/dav/BUCKET/key`, for the sender's drives and for shares alike."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """PROPFIND: the properties of a file, or of a folder and its entries."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable
 from typing import Final, NamedTuple
 

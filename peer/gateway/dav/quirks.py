@@ -1,7 +1,5 @@
 """The quirks of clients that are recognised by their User-Agent. Browsers are recognised in `peer.gateway.api.browsers`."""
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

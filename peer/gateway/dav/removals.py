@@ -4,8 +4,6 @@ DAVTREE-5  The links and shares of a file end when it is deleted or set aside. T
     next file of that name only if the same device begins to store it within SAVE_US. After a crash they stay ended.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress

@@ -6,8 +6,6 @@ that is **set aside** under a temporary name is copied and deleted.
 DAVTREE-4  The copy of a file that was set aside is removed from history only while the original version exists.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

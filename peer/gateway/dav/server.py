@@ -1,7 +1,5 @@
 """Answers requests under /dav/: signs the device in, and passes the request to the handler of its method."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Final
 from urllib.parse import unquote_to_bytes

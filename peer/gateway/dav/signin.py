@@ -1,7 +1,5 @@
 """Signs a device in: Basic, with an access key as name and its secret as password."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 from contextlib import suppress

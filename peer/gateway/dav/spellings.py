@@ -6,8 +6,6 @@ DAVNAME-4  One address can lead to twins: both Unicode forms, or `a` and `a/`. W
     its repeated request nor its save under that name hits the other.
 """
 
-from __future__ import annotations
-
 import hashlib
 from contextlib import suppress
 from itertools import accumulate

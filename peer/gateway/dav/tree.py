@@ -1,7 +1,5 @@
 """MKCOL, DELETE, COPY and MOVE: the methods that change which names exist."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from dataclasses import replace
 

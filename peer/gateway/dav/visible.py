@@ -7,8 +7,6 @@ DAVNAME-2  Everything here is read with a permit of the sender, so no result dep
     permits open nothing for the rest of the request.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import suppress
 

@@ -6,8 +6,6 @@ ACCESSLOG-1  A line has no raw path, query, header or body, and only the ids of 
     what the client sent, so only that of Denied is logged whole (`_cause`).
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

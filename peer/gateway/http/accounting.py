@@ -4,8 +4,6 @@ The counters are plain integers that only the event loop changes. A request is c
 status code of the answer, never by its path or method. So clients cannot raise the number of counters.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence

@@ -7,8 +7,6 @@ Until a body gets a buffer, it is collected in memory. That needs a place in the
 which a stalled client loses in the same way.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -1,7 +1,5 @@
 """Conditional requests: If-Match, If-None-Match, If-Modified-Since, If-Unmodified-Since (RFC 9110, section 13)."""
 
-from __future__ import annotations
-
 import email.utils
 import re
 from collections.abc import Container

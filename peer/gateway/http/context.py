@@ -1,7 +1,5 @@
 """What request handlers get: the parts of a peer that both HTTP ports use, and one request."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any, ClassVar, Generic, TypeVar

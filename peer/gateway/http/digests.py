@@ -1,7 +1,5 @@
 """Hashes that clients send with a body: Content-MD5 (RFC 1864), SHA-256 in Content-Digest (RFC 9530), and OC-Checksum."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

@@ -1,7 +1,5 @@
 """File names in Content-Disposition: read for the files in a form, written for downloads."""
 
-from __future__ import annotations
-
 import re
 import warnings
 from urllib.parse import quote, unquote

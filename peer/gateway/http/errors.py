@@ -1,7 +1,5 @@
 """Errors specific to HTTP, and the headers that go with any error."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from atoll.errors import AtollError, Invalid, Unavailable

@@ -1,7 +1,5 @@
 """The file fields of HTML forms, read like the body of a put."""
 
-from __future__ import annotations
-
 from typing import Any, cast
 
 from aiohttp import StreamReader, web

@@ -1,7 +1,5 @@
 """The headers that describe an object: read from a put, written for a get."""
 
-from __future__ import annotations
-
 import email.utils
 import re
 from functools import lru_cache

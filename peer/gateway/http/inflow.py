@@ -1,7 +1,5 @@
 """The receiving side of a client's connection: its places in the peer's budget (`peer.base.client_budget`)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Hashable
 from contextlib import suppress

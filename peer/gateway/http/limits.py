@@ -1,7 +1,5 @@
 """The limits of a peer's HTTP ports. Each is a setting (`peer.runtime.settings.PeerConfig` has their bounds)."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

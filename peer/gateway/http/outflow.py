@@ -4,8 +4,6 @@ Progress is measured by TCP acknowledgements. Completed writes are too coarse: t
 accepts more only when a third of it is empty.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -13,8 +13,6 @@
 - A stopping server announces the close on open connections, and still reads the bodies of requests in progress.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Awaitable, Callable

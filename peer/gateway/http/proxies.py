@@ -7,8 +7,6 @@ PROXY-3  A policy never judges a proxy in place of its client. If a request show
     a condition asks for, it is refused.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import logging
 import re

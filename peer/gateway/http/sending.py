@@ -13,8 +13,6 @@ what is sent, or MIN_ROUND_BYTES. Each round must read a compressed chunk whole.
 FULL_ROUND_BYTES copies up to the difference out of its buffer, and sends that too.
 """
 
-from __future__ import annotations
-
 import contextlib
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable

@@ -3,8 +3,6 @@
 The API and S3 subclass `Server`, and define how to handle a request (`answer`) and how to format an error (`render`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import select

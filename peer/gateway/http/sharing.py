@@ -5,8 +5,6 @@ others poll again after STEP_S. A sibling that lets a connection wait for PATIEN
 it polls again. No timer runs while the peer is ready and no connection waits.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging

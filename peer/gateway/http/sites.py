@@ -5,8 +5,6 @@ SITE-1  A request to BUCKET.SITE-DOMAIN reaches only that bucket's website. The 
 SITE-2  No website is served to a browser that has asked a proxy for a name of the page or of S3, or for an IP address.
 """
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass
 from typing import Final

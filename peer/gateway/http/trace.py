@@ -4,8 +4,6 @@ Refusals are always kept. All requests are kept only during a lease, which every
 operator asks reads the lines of all peers with the message TRACE (`peer.gateway.api.operators.trace`).
 """
 
-from __future__ import annotations
-
 import secrets
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping

@@ -4,8 +4,6 @@
 own format, or to answer a client that has closed its sending side. The test shows whether the overrides still take effect.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Decodes paths and queries. Percent-encoding is decoded exactly once, and nothing is normalized."""
 
-from __future__ import annotations
-
 import re
 from urllib.parse import unquote_to_bytes
 

@@ -1,7 +1,5 @@
 """The backups, as this peer sees them. Without a backup the families have no samples."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, get_args
 

@@ -1,7 +1,5 @@
 """Requests of clients, by API, operation and status."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from peer.gateway.http.accesslog import ACCESS_LOG

@@ -1,7 +1,5 @@
 """Gossip, ring and health, as this peer sees them: the numbers that `atoll status` shows."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Final, get_args
 

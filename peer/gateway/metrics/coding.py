@@ -1,7 +1,5 @@
 """Erasure coding: the cluster's space and margins under a code, and this peer's fragments."""
 
-from __future__ import annotations
-
 from peer.base.reports.records import Coding
 from peer.base.reports.report import HealingReport
 from peer.gateway.metrics.families import Families, gauge, gauges

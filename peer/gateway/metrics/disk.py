@@ -1,7 +1,5 @@
 """The disk of a peer, its database and segments, and the buffers for chunks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from peer.base.buffers import BufferPool

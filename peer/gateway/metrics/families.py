@@ -3,8 +3,6 @@
 Names follow Prometheus' rules: base units (seconds, bytes), and `_total` at the end of counters.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING
 

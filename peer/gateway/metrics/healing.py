@@ -1,7 +1,5 @@
 """Background repairs of a peer, and the copies that it still lacks."""
 
-from __future__ import annotations
-
 from peer.base.jobs.workers import Status
 from peer.base.reports.report import HealingReport
 from peer.gateway.metrics import coding

@@ -1,7 +1,5 @@
 """One page for all peers of a machine, because a scrape of the shared port reaches any one of them."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from typing import Any, Final

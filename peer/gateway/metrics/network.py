@@ -1,7 +1,5 @@
 """Messages between peers, gossip's datagrams, and the delay of the event loop."""
 
-from __future__ import annotations
-
 from peer.gateway.metrics.families import Families, counter, counters, gauge, gauges, histogram
 from peer.health.status.local.looplag import LoopLag
 from peer.network.membership.service import Membership

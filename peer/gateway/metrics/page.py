@@ -1,7 +1,5 @@
 """The metrics page of one peer."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 

@@ -4,8 +4,6 @@ The collector of prometheus_client is not used: it reads /proc/stat, and returns
 systemd's `ProcSubset=pid`. This module needs only /proc/self.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import resource

@@ -1,7 +1,5 @@
 """TLS for clients: the certificate, and the results of handshakes. Without TLS the families have no samples."""
 
-from __future__ import annotations
-
 from peer.gateway.metrics.families import Families, counters, gauges
 from peer.network.tls.certificates import Certificates
 

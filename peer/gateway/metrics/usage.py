@@ -1,7 +1,5 @@
 """How much clients have stored, and requests that a quota refused."""
 
-from __future__ import annotations
-
 from peer.gateway.metrics.families import Families, counter, counters, gauge
 from peer.identity.accounts.service import Accounts
 

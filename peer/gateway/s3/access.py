@@ -3,8 +3,6 @@
 Handlers authorize the keys that come in a body or a header: DeleteObjects, forms, and the source of a copy.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from multidict import istr

@@ -1,7 +1,5 @@
 """Helpers for responses: XML bodies, times, URLs, and the names and continuation tokens of listings."""
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Sequence

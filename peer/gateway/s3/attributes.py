@@ -1,7 +1,5 @@
 """GetObjectAttributes: an object's ETag, checksum, parts, storage class and size."""
 
-from __future__ import annotations
-
 from aiohttp import web
 
 from atoll.base.etag import shown_etag

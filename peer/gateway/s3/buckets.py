@@ -1,7 +1,5 @@
 """The service and its buckets: list, create, head, delete."""
 
-from __future__ import annotations
-
 import re
 
 from aiohttp import web

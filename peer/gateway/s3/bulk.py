@@ -1,7 +1,5 @@
 """DeleteObjects: up to a thousand keys in one request."""
 
-from __future__ import annotations
-
 from aiohttp import web
 
 from atoll.errors import AtollError, Unavailable

@@ -4,8 +4,6 @@ Values are base64 everywhere, as clients send them. The name of an `Algorithm`, 
 headers (`x-amz-checksum-crc32`) and, in capitals, in XML (`ChecksumCRC32`).
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

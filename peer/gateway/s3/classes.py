@@ -1,7 +1,5 @@
 """The storage class that a write names (`peer.objects.classes`)."""
 
-from __future__ import annotations
-
 from peer.base.labels import LABELS
 from peer.gateway.s3.context import S3Call
 from peer.gateway.s3.errors import S3Error

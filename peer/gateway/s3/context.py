@@ -1,7 +1,5 @@
 """What S3 handlers get: the parts of a peer (`S3Context`), and one request (`S3Call`)."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import ClassVar

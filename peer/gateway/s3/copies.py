@@ -1,7 +1,5 @@
 """CopyObject: copies an object, or replaces its metadata."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import aclosing
 from functools import partial

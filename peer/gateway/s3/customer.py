@@ -1,7 +1,5 @@
 """Customer-provided encryption keys (SSE-C): their headers, and the connections on which they are accepted."""
 
-from __future__ import annotations
-
 from hashlib import md5
 
 from aiohttp import hdrs

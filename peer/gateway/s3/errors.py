@@ -4,8 +4,6 @@ Code in `peer.gateway.s3` raises `S3Error`. `error_response` translates the erro
 catch them.
 """
 
-from __future__ import annotations
-
 from aiohttp import web
 
 from atoll.errors import AtollError, Conflict, NotFound, Refused, Unavailable

@@ -4,8 +4,6 @@ The fields of the form are used like headers, and contain the signature. It cove
 upload and until when. The file is the last field, so everything else is checked before its first byte is read.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -10,8 +10,6 @@ A read also ignores what the table does not list, unless that selects something 
 `headers.sift_headers`, `routes.operation_of` and `xml`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Set
 from typing import Final, NamedTuple
 

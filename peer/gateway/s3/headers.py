@@ -1,7 +1,5 @@
 """The headers of S3 requests and answers: which ones an operation accepts, and those that describe an object."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Container, Iterable, Mapping, Set
 from typing import Any

@@ -1,7 +1,5 @@
 """Listings of a bucket: its objects, as ListObjects and ListObjectsV2 return them, and its versions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import lru_cache
 

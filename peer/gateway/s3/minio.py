@@ -3,8 +3,6 @@
 These paths are also keys of a bucket named `minio`, which S3 clients still reach.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

@@ -5,8 +5,6 @@ part uses that algorithm, and a part with another one is refused. If the upload 
 is used.
 """
 
-from __future__ import annotations
-
 import base64
 import re
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Objects: put, get, head, delete."""
 
-from __future__ import annotations
-
 from aiohttp import hdrs, web
 
 from atoll.base.etag import shown_etag

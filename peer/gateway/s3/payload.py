@@ -11,8 +11,6 @@ A body that differs from the checksums in its headers or its trailer never becom
 reports the end. If the upload's buffers are hashed instead (`hash_in_buffers`), `seal` compares them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import os

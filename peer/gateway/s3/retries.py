@@ -7,8 +7,6 @@ even though it finds the object that the first attempt stored.
 Other clients send no such id. Two identical requests from them may be one change or two, so both are executed.
 """
 
-from __future__ import annotations
-
 from blake3 import blake3
 
 from peer.gateway.s3.context import S3Call

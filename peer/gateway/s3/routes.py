@@ -10,8 +10,6 @@ does not have either gets 400 or 405.
 A new operation is an entry here and a handler in the module of its subject. Bucket settings come from `settings.FORMS`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from typing import Any, NamedTuple
 from urllib.parse import unquote_plus

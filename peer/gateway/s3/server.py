@@ -1,7 +1,5 @@
 """The server of the S3 port: authenticates, routes and authorizes each request, and calls its handler."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import partial
 

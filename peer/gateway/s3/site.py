@@ -5,8 +5,6 @@ SITE-3  A visitor is anonymous, whatever credentials the request has. Each objec
 SITE-4  What a visitor or a key adds to a redirect is percent-encoded, and never changes its host.
 """
 
-from __future__ import annotations
-
 import html
 import re
 from contextlib import suppress

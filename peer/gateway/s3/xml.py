@@ -11,8 +11,6 @@ A request body is read like this:
     keys = [entry.need("Key") for entry in delete.all("Object")]
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from xml.etree import ElementTree

@@ -8,8 +8,6 @@ ALERT-9  No fault is in the record of a version that cannot detect it.
 ALERT-10  While a reported fault lasts, a reminder follows `remind_after_s` after the last message of either notifier.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final
 

@@ -4,8 +4,6 @@ They are slow or unreliable disks, expiring certificates, a broken installation,
 fault is kept while it is unknown whether it has ended, and ends only with some margin, so that it does not flap.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection
 from itertools import product

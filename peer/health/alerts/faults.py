@@ -4,8 +4,6 @@ A reported fault is kept while it is unknown whether it has ended; otherwise a w
 recovery.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Final
 

@@ -4,8 +4,6 @@ ALERT-5  No text in a message becomes markup or a mention.
 ALERT-6  No alert counts as a successful ping at Healthchecks, where it would hide a missing heartbeat.
 """
 
-from __future__ import annotations
-
 import html
 import re
 from typing import Final

@@ -3,8 +3,6 @@
 Like the status that a user with the role viewer sees, a message names no bucket or key.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 

@@ -18,8 +18,6 @@ ALERT-11  No peer waits for one whose state it has not fetched lately. A peer th
     after the others have failed: its view is the least accurate, and its own network is the most likely to be broken.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Mapping, Sequence
 from typing import Final, NamedTuple

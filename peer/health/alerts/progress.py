@@ -4,8 +4,6 @@ Over a slow link, a peer may need hours to catch up. The cluster is degraded dur
 so an alert is sent only if the repair stalls.
 """
 
-from __future__ import annotations
-
 from peer.health.status.members import Snapshot
 
 _WHOLE_CLUSTER = ""

@@ -3,8 +3,6 @@
 A webhook's URL may be a secret, so errors and logs show at most its host.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import json

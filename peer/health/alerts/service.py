@@ -14,8 +14,6 @@ ALERT-12  Gossip often passes where polls do not. So while links are cut, a peer
     says so with the flag ALERTING, which stands in for its state.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

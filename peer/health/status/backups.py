@@ -7,8 +7,6 @@ Unprivileged users see summaries and warnings, so these name no bucket, key or s
 for operators, may.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from copy import copy
 from typing import Final

@@ -4,8 +4,6 @@
 answer.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import cast

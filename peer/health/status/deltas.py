@@ -4,8 +4,6 @@ A report is packed with msgpack, and compressed with its *base*, the report that
 dictionary. This is lossless, and 6 KB shrink to about 200 bytes if only clocks and counters have changed.
 """
 
-from __future__ import annotations
-
 import zlib
 from typing import Final, cast
 

@@ -8,8 +8,6 @@ use), "new" (joining), "left" (removed), or one of the unusable states, the keys
 and "waiting" until the operator approves the use of what is at the path.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Iterable, Mapping
 from shlex import join

@@ -3,8 +3,6 @@
 Each peer reports the times that it has measured (`to_report`), and status merges these reports (`between_machines`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable
 from typing import TYPE_CHECKING, Final
 

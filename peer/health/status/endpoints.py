@@ -1,7 +1,5 @@
 """The addresses at which clients reach the members. The web UI needs them to fail over to another peer."""
 
-from __future__ import annotations
-
 import ipaddress
 from contextlib import suppress
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Words figures that are only estimates, so that they do not look exact."""
 
-from __future__ import annotations
-
 
 def rough_share(part: int, total: int) -> str:
     """Words to put before "files" or "objects". They name no total, because the peers' counts include tombstones."""

@@ -1,7 +1,5 @@
 """Sorts the members of the ring into sets by their condition: dead, behind, full and so on. Health checks use these sets."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from functools import cached_property
 from typing import cast

@@ -3,8 +3,6 @@
 `Snapshot` adds addresses, machines, names for display, and facts about the whole cluster to `MemberStates`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import replace
 from functools import cached_property

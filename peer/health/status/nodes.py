@@ -1,7 +1,5 @@
 """Builds the list of nodes that the API and `atoll status` show: one entry for each member of the ring."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import chain
 from typing import cast

@@ -9,8 +9,6 @@ BELIEF-2  The peers agree only if no two of them believe different things about 
     does not count.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final

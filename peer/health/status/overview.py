@@ -3,8 +3,6 @@
 The answer has *facts*, such as health, nodes and free space, and a *summary* of them in plain words.
 """
 
-from __future__ import annotations
-
 from typing import cast
 
 from peer.base.reports import node_status, records

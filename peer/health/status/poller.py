@@ -6,8 +6,6 @@ another peer that still reaches it.
 The request is `Info(0)`. Other messages have the version of the ring in place of the 0, but a report does not depend on it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Lists the reasons why this peer should not get requests from clients now. They answer the readiness probe."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from peer.base.reports.node_status import full_database_disk

@@ -3,8 +3,6 @@
 `verdict.rules` calls this module, and turns a warning into a reason if clients suffer, as when they refuse all certificates.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from ipaddress import ip_address, ip_network

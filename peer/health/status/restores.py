@@ -1,7 +1,5 @@
 """Reports an unfinished restore from a backup. Its buckets stay closed to clients until they are complete."""
 
-from __future__ import annotations
-
 from peer.base.reports.backups import RestoreReport
 from peer.health.status.faults.fault import Fault
 from peer.health.status.faults.services import RestoreStopped, Restoring

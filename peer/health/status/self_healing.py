@@ -4,8 +4,6 @@ Totals come from each member's last report, however old, so they stay while a me
 0 when it restarts. What waits or happens now comes only from living members.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple

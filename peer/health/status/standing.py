@@ -1,7 +1,5 @@
 """Sums up one peer's entry in /v1/cluster/nodes as its "standing": a word such as "catching up", and a severity. Pure."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from peer.base.reports.node_status import (

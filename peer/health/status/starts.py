@@ -1,7 +1,5 @@
 """Recognises a cluster whose peers have just started, and have yet to find each other."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

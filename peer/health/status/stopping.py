@@ -5,8 +5,6 @@ can hide a member from only some peers, so this must hold from the viewpoint of 
 safe, a single failed probe or missed poll counts as a fault.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from peer.health.status.members import Snapshot

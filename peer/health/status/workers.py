@@ -4,8 +4,6 @@ A command goes to every peer, or to one. Pauses and limits are stored durably. T
 with its error, and those that did not reply, where the command may or may not have taken effect.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from functools import partial

@@ -2,8 +2,6 @@
 
 # ruff: noqa: PIE796 - rules are compared by identity, so equal ones do not become aliases
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum, auto
 

@@ -1,7 +1,5 @@
 """Builds the simulated requests for `Gate.explain`."""
 
-from __future__ import annotations
-
 from typing import Any, ClassVar, Final, NamedTuple
 
 from atoll.errors import invalid_argument

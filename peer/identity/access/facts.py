@@ -4,8 +4,6 @@ ACCESS-3  A condition is judged by what the request does, never by a header or p
 ACCESS-4  A request to the API has no headers of S3. It is denied only if every S3 request that does the same would be.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator, Mapping

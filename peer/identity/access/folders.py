@@ -1,7 +1,5 @@
 """The folders that a sender may list in a bucket whose root it may not list. A file manager starts at these."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Final

@@ -11,8 +11,6 @@ GUEST-6  Where a link leads is decided by the heads of objects, read with the ri
     aim a link at anything but the place to which its files went.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Coroutine, Sequence
 from contextlib import suppress

@@ -15,8 +15,6 @@ GATE-3  Nobody is locked out: the root key, and keys of the bucket's tenant with
     its policy. Temporary keys do not count.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress

@@ -3,8 +3,6 @@
 IDENTITY-1  What a variable stands for is plain text within one segment of a path: never a wildcard, never a slash.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Iterator

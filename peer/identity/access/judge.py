@@ -9,8 +9,6 @@ request
     that names this version.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from enum import Enum, auto

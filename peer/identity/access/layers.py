@@ -5,8 +5,6 @@ LAYERS-1  A request needs an Allow in every layer and a Deny in none, besides al
 LAYERS-2  A sender opens nothing to others, by an ACL or a bucket's policy, that its own policies withhold from it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from typing import Final, Literal, NamedTuple

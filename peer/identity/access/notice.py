@@ -3,8 +3,6 @@
 A peer looks through the buckets once, at its first start with the gate on an older disk, and keeps the result in `meta`.
 """
 
-from __future__ import annotations
-
 import logging
 from contextlib import suppress
 from typing import Final

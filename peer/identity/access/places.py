@@ -3,8 +3,6 @@
 Conditions are compared, not evaluated. So a comparison may find more readers than there are, but never fewer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Final, NamedTuple
 

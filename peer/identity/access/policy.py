@@ -8,8 +8,6 @@ A policy that contains something unknown, such as a condition key, is refused wh
 the unknown part.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -3,8 +3,6 @@
 It errs towards public: a statement counts whatever its conditions are, unless they admit only narrow networks.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from typing import Final

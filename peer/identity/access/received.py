@@ -1,7 +1,5 @@
 """Finds the shares that the sender of a request has in a bucket, for the gate."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

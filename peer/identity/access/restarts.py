@@ -1,7 +1,5 @@
 """Starts work again if a bucket's settings change while it runs, so that its client sees no error (GATE-2)."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 
 from atoll.errors import AtollError, Unavailable, UnknownOutcome

@@ -1,7 +1,5 @@
 """Reads a bucket's rights, which `peer.objects.rights` stores as a map of strings."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Mapping

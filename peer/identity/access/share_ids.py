@@ -11,8 +11,6 @@ GUEST-8  A link opens its name only while the object there has its id. A folder 
     announced.
 """
 
-from __future__ import annotations
-
 import math
 from contextlib import suppress
 from itertools import takewhile

@@ -13,8 +13,6 @@ for nothing, and an idle cluster reads nothing (WORK-5). The notes are in memory
 the folders of all links are noted instead.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager, suppress

@@ -11,8 +11,6 @@ PEOPLE-7  An editor leads a link or share only within one folder that it may edi
     Otherwise it could keep a name after the share that gave it that name is revoked.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple
 

@@ -7,8 +7,6 @@ NAMES-3  Earlier versions stored some Denies that NAMES-1 refuses. A file of `--
 A name of `s3:` or `aws:` that the table does not have is taken for a typo. Those of other services are LACKING.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """The user behind the keys that operators make for one bucket, so that those outlive the operator's account."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

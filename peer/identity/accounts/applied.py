@@ -8,8 +8,6 @@ APPLIED-1  An entry is due only if its content differs from its note, and its fi
 APPLIED-2  An entry is noted after it was applied. So the start after a crash applies the rest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from functools import partial
 from typing import Final

@@ -11,8 +11,6 @@ AUDIT-4  Each creation and deletion of a bucket, and each change of a setting, h
     setting's text it has only sites, never a title, tag, condition, or the name of a file or folder.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -1,7 +1,5 @@
 """The policies that every tenant has. None denies anything, so a user with several has their union."""
 
-from __future__ import annotations
-
 import json
 from typing import Final
 

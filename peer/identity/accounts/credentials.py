@@ -4,8 +4,6 @@ Records are cached for a few seconds (`peer.identity.accounts.fresh`). So a revo
 `fresh.TTL_S`, and requests with one in steady use wait for no message.
 """
 
-from __future__ import annotations
-
 import base64
 import hmac
 from collections import OrderedDict

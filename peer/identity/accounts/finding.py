@@ -4,8 +4,6 @@ Only the index of names is read, and the records of those that match. Callers ha
 has the name, because otherwise the entry of the index does not count (ACCOUNT-2).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 

@@ -9,8 +9,6 @@ FRESH-3  The absence of a record is not cached, so a new record works on every p
 FRESH-4  A change takes effect immediately on the peer that made it, and on that peer's siblings.
 """
 
-from __future__ import annotations
-
 import asyncio
 import zlib
 from collections import OrderedDict

@@ -1,7 +1,5 @@
 """Groups: users of one tenant who share policies. A user's record names its groups."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 from peer.identity.accounts.named_records import NamedRecords

@@ -6,8 +6,6 @@ DROP-3  The files that a link stores are never more than its size, nor than MAX_
     that nothing was stored.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable
 from contextlib import suppress

@@ -5,8 +5,6 @@ crash, a start of a version without notes, a member that leaves with its notes, 
 move the gap. Days are counted since 1970, in UTC.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Sequence
 from typing import Final, NamedTuple

@@ -11,8 +11,6 @@ REVOKE-2  A revocation stops a key, and then lists what it made. A request store
     So one of the two sees the other, although the caches accept a revoked key for a few seconds.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import secrets

@@ -15,8 +15,6 @@ GUEST-7  The index `tables.makers` lists a user under a bucket before any link o
 `peer.identity.access.following` says how links follow a rename.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import binascii

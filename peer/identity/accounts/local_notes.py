@@ -4,8 +4,6 @@ NOTE-1  A note is stored with the next commit that the peer makes anyway, and a 
     disk nor keeps one awake, and a crash loses the notes since the last commit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final

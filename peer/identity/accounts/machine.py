@@ -4,8 +4,6 @@ It gives no new right, because the cluster key already opens the peer port. It h
 the API port accepts it.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from atoll.errors import Corrupt

@@ -4,8 +4,6 @@ SHELF-1  A record that is in use is not deleted. A reference that is added durin
     reference denies everything. So no race widens access.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import unicodedata

@@ -6,8 +6,6 @@ NAME-2  Each claim writes a reference with new random bytes, also over an earlie
     removes or replaces a leftover cannot remove a claim that was made meanwhile.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 import unicodedata

@@ -1,7 +1,5 @@
 """The network from which a request comes. Limits count networks, because one sender may have many addresses."""
 
-from __future__ import annotations
-
 import ipaddress
 from typing import Final, NamedTuple
 

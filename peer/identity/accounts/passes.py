@@ -11,8 +11,6 @@ PASS-3  While no majority can tell whether a session is valid, a pass for VIEWS 
     lives for PASS_S, and allows no change.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 from typing import Final, NamedTuple

@@ -6,8 +6,6 @@ INHERIT-2  The names in a key mean the policies of the tenant in which it was ma
     tenant they are missing, even if that tenant has policies of the same names.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable, Sequence
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """The sender of a request, and what it may do."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final, Literal, NamedTuple
 

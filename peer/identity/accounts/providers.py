@@ -7,8 +7,6 @@ PROVIDER-3  A provider with a label and without a chosen `lapse_s` has the defau
     which counts as a sign-in of all its people. So nobody's keys stop at an upgrade from a version without a default.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Collection, Sequence

@@ -5,8 +5,6 @@ microseconds since 1970; 0 as `until_us` means never. `peer.identity.accounts.ta
 stored.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import hashlib

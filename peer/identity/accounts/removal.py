@@ -1,7 +1,5 @@
 """Deletes tenants, and users with the tenants that were made for them alone."""
 
-from __future__ import annotations
-
 import contextlib
 from typing import Final
 

@@ -5,8 +5,6 @@ into an answer. `atoll apply` takes USER_FIELDS and TENANT_FIELDS, and a backup 
 Structs are for /openapi.json.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from functools import cache
 from typing import Annotated, Any, Final, Literal

@@ -4,8 +4,6 @@ So the rows of accounts, and copies of disks, reveal no secret without the clust
 sessions are never needed in clear, and are stored as hashes instead.
 """
 
-from __future__ import annotations
-
 import base64
 import hmac
 import os

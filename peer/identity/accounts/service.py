@@ -1,7 +1,5 @@
 """Creates all parts of `peer.identity.accounts` for one peer."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

@@ -7,8 +7,6 @@ PEOPLE-1  No share is cached: a request is admitted by a record that was read fo
     revocation hold on every peer once they are answered. The index of recipients only says which records to read.
 """
 
-from __future__ import annotations
-
 import secrets
 from contextlib import suppress
 from typing import Final

@@ -9,8 +9,6 @@ SWEEP-2  A record is also removed if its user is gone. Such records are left whe
 A new kind of record needs a line in `rules`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial

@@ -27,8 +27,6 @@ ACCOUNT-2  Only names and addresses are stored twice: in the owner's record, and
     if the owner's record does not have the name. So a crash between the two writes does not reserve a name for ever.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Any, Final, NamedTuple, TypeVar

@@ -8,8 +8,6 @@ TEMP-2  A temporary key is no operator or viewer, and is never a parent.
 TEMP-3  Only a sender who has signed with the key's secret learns that it has expired, or what has become of its parent.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

@@ -5,8 +5,6 @@ TENANT-1  A peer that puts a user or a bucket into a tenant reads the tenant's r
     other.
 """
 
-from __future__ import annotations
-
 import contextlib
 import re
 import secrets

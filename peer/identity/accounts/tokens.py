@@ -1,7 +1,5 @@
 """Tokens of sessions and links: a user id and random bytes, in base64. Row keys contain only the id and a hash."""
 
-from __future__ import annotations
-
 import base64
 import binascii
 import hashlib

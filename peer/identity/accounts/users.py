@@ -16,8 +16,6 @@ USER-5  Policies give rights by name. So a deleted user's name is retired, and o
     after it is claimed.
 """
 
-from __future__ import annotations
-
 import contextlib
 import secrets
 from collections.abc import Callable, Mapping

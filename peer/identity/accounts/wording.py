@@ -1,7 +1,5 @@
 """Rows of the audit log as sentences, for the page, the commands and the peers' journals."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from typing import Final

@@ -1,7 +1,5 @@
 """Finds out why a provider would not work, as this peer reaches it."""
 
-from __future__ import annotations
-
 import secrets
 from contextlib import suppress
 

@@ -4,8 +4,6 @@ OIDC-4  No peer remembers a sign-in. Its `state` is sealed, and opens only with 
     So any peer can finish it, and nobody can finish it in another's browser.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

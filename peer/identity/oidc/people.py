@@ -4,8 +4,6 @@ OIDC-3  An account is found by issuer and subject alone. Its name is chosen once
     address. So no claim leads into another account.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 import unicodedata

@@ -4,8 +4,6 @@ OIDC-1  A peer contacts only the issuer that an operator has set, and the addres
     unless it is `local`, past the guard of webhooks (GUARD-1), without redirects. Nothing in a token names an address.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

@@ -4,8 +4,6 @@ OIDC-2  A token of one use is refused for the other. A sign-in takes only the to
     nonce. A token for a client through which people sign in is no web identity, and neither is one of a disabled account.
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 from urllib.parse import quote
 

@@ -1,7 +1,5 @@
 """Checks what an operator sets. The provider is not contacted, so it can be set before it runs."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 import ssl

@@ -1,7 +1,5 @@
 """Checks a token's signature and claims. joserfc is imported at the first token, as most peers never see one."""
 
-from __future__ import annotations
-
 import base64
 import json
 import warnings

@@ -10,8 +10,6 @@ ADDR-2  An address says where to call, not which member answers there: only the 
 ADDR-3  Addresses are reused. A missing member may be at a former address of another member or of this peer.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Mapping
 from typing import Any, Final

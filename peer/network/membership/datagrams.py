@@ -4,8 +4,6 @@ The socket is non-blocking and has no asyncio transport, because `Membership` re
 handles a timer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import socket

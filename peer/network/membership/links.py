@@ -18,8 +18,6 @@ LOSSY-1  Loss is counted by the receiver, as gaps in the numbers. No time is mea
 LOSSY-2  A receiver that sees gaps asks for a burst, and so learns soon how much is lost, and when that has ended.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -8,8 +8,6 @@ While a peer sees no other member alive, it calls all addresses it knows (`addre
 pauses. While it sees some, it calls only the members of the ring that are missing. Names are resolved anew each time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

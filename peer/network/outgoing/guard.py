@@ -8,8 +8,6 @@ GUARD-2  Metadata addresses of cloud machines are always refused, as they give a
 Private networks are allowed: most webhooks of a cluster are there.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import ipaddress

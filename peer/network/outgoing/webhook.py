@@ -5,8 +5,6 @@ webhook-timestamp    seconds since 1970, when it was sent
 webhook-signature    v1, and the base64 of HMAC-SHA256(secret, "id.timestamp.body")
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hashlib

@@ -20,8 +20,6 @@ wakes the thread, and the thread reports the failure. Connections are kept for e
         transfer that has stalled, unless that is with the same member. At most FAR_READS reads run with a far member.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import queue

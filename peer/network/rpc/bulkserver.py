@@ -5,8 +5,6 @@ thread holds the buffer of a received payload while it waits for a send, and pee
 deadlock.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

@@ -14,8 +14,6 @@ MSG_WAITALL early. Any thread may `shut` the connection, which wakes the thread 
 ask the kernel how many bytes have moved (`flow`), because the blocking calls return only at the end of a transfer.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

@@ -3,8 +3,6 @@
 For push/pull state exchanges and the TCP fallback probe, which are rare and too large for a datagram.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

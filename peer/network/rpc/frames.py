@@ -9,8 +9,6 @@ Every decoder here reads bytes of an authenticated peer that may be faulty or ho
 ProtocolError, and allocates at most a small multiple of the frame's size. No I/O.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from typing import Any, Final

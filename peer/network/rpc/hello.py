@@ -12,8 +12,6 @@ socket, a transport or a blocking thread. The listener acts on nothing before th
 message 1 can be replayed.
 """
 
-from __future__ import annotations
-
 import string
 from collections.abc import Callable, Generator, Sequence
 from contextlib import suppress

@@ -15,8 +15,6 @@ all calls together, so a call has no timer.
         unless the owner forbids it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Iterable

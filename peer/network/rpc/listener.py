@@ -5,8 +5,6 @@ MAX_STRANGERS; further ones are closed at once, and counted. Handshake and hello
 the bytes they need, so that the socket still holds every byte for its next owner.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import logging

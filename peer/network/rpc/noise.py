@@ -13,8 +13,6 @@ Source: The Noise Protocol Framework, revision 34, sections 5 (processing rules)
 12 (AESGCM: 32 zero bits, then the counter, big-endian). No I/O here.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 from typing import Final

@@ -8,8 +8,6 @@ DIAL-2  Calls made while a dial is under way wait for it, up to a bound and to t
 DIAL-3  A link from another boot of the same peer means that its former process is gone. Calls to that process fail.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import random

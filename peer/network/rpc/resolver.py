@@ -4,8 +4,6 @@ The event loop has few threads for `getaddrinfo`, and a call cannot be cancelled
 answer would delay the look-up of all other names. Nothing is cached: the next call finds a name's new address.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

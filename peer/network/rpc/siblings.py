@@ -7,8 +7,6 @@ SIBLING-1  None of these sockets has an address, so no other process can connect
 SIBLING-2  Each end decides by the family of its own socket that payloads need no cipher. No message can ask for that.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable, Sequence

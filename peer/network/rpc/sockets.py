@@ -1,7 +1,5 @@
 """Opens connections: runs the state machine of `hello` on a socket, on the loop or in a thread."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import Callable, Sequence

@@ -3,8 +3,6 @@
 They are counted on the loop thread; the threads of bulk transfers count theirs under a lock.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 

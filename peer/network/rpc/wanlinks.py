@@ -4,8 +4,6 @@ Transfers that share a slow WAN link all end late, and hold their buffers at bot
 move the same bytes, and the first ends early.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Final
 

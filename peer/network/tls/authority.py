@@ -10,8 +10,6 @@ both.
 ECDSA on P-256 because browsers refuse Ed25519. The certificates' fields are those of RFC 5280.
 """
 
-from __future__ import annotations
-
 import hashlib
 import ipaddress
 from collections.abc import Iterable

@@ -6,8 +6,6 @@ It comes from a source: files that another program renews (`Files`), or the clus
 `atoll status` say why. A new certificate is used for new connections; open ones continue.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import logging

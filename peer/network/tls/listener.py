@@ -5,8 +5,6 @@ handshake takes milliseconds. A client that speaks plain HTTP gets an answer in 
 closed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import socket

@@ -1,7 +1,5 @@
 """Sends a browser that speaks plain HTTP on a TLS port to https://."""
 
-from __future__ import annotations
-
 import re
 
 _REQUEST = re.compile(rb"(?:GET|HEAD) (/[!-~]*) HTTP/1\.[01]\r\n")

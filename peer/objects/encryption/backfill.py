@@ -10,8 +10,6 @@ REWRITE-2  The new attempt does not tell in which row of history its version is.
     back to that row, from which garbage collection also finds the head (`references`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from blake3 import blake3

@@ -1,7 +1,5 @@
 """A bucket can refuse new SSE-C objects. Existing ones stay readable."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from atoll.errors import Denied

@@ -18,8 +18,6 @@ KEY-1  A bucket's record names a key only after the key's row was written, and w
 KEY-2  The key that a number stands for never changes. So a peer may cache the keys that it has opened.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from collections import OrderedDict

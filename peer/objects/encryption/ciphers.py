@@ -27,8 +27,6 @@ CRYPT-3  The salt authenticates the text: `open` computes it again, and refuses 
     Heads themselves are not authenticated (docs/internals/security.md).
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from blake3 import blake3

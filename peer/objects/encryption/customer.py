@@ -11,8 +11,6 @@ SSEC-2  Nothing stored is the key, its MD5, or a hash of the plain bytes. A key 
 SSEC-3  The bytes of such an object are handed out only to a caller that brings its key, or that asks for `STORED` bytes.
 """
 
-from __future__ import annotations
-
 import hmac
 import json
 import os

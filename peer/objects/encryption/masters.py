@@ -9,8 +9,6 @@ A sealed key is
     format u8 | fingerprint of the master 8 | nonce 12 | AES-256-GCM of the bucket's key, its KeyId as associated data
 """
 
-from __future__ import annotations
-
 import math
 import os
 import re

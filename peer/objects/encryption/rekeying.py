@@ -4,8 +4,6 @@ The bytes pass through this peer one chunk at a time. Each chunk is read, and st
 ETag of the object stay the same.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from peer.objects import fields

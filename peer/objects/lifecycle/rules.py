@@ -20,8 +20,6 @@ LIFE-3  A restore starts the age anew. Most restores make a copy. A version that
     RESTORED if it comes from a backup, and as RETURNED if it becomes current because a client removes the one above it.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass

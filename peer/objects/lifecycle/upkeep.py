@@ -23,8 +23,6 @@ UPKEEP-6  An upload that a share has allowed is aborted once no part has arrived
 If two peers both consider themselves the first living owner, they do the same work twice, which changes nothing.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator, Sequence
 from functools import partial

@@ -13,8 +13,6 @@ COMPLETE-5  A request succeeds only with the object of the parts that it names. 
     compares the ETag of an object that another request has made.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence

@@ -2,8 +2,6 @@
 again, as is everything if the encryption key differs. Compressed chunks are read, because the ETag needs their
 plaintext hash."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import NamedTuple
 

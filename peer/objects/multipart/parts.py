@@ -12,8 +12,6 @@ Both kinds of rows lie in the shard of the object's key:
 not know are kept.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import NamedTuple

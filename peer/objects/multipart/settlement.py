@@ -9,8 +9,6 @@ A peer that works at a try renews the upload's row every RENEW_S. Parts and upke
 so for STALE_S. Settling is safe at any time, so clocks do not decide what is stored.
 """
 
-from __future__ import annotations
-
 import contextlib
 from enum import Enum, auto
 from typing import Final

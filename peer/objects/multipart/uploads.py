@@ -12,8 +12,6 @@ UPLOAD-2  Only an open upload accepts a part or an abort. A try to complete it i
     at once, since the object may have been made without that part.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from collections.abc import Awaitable, Callable, Sequence

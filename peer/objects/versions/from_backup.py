@@ -17,8 +17,6 @@ RESTORE-5  A version that is there, but damaged, is **mended**: its bytes are st
     `backfill`. All else stays, so no lock stands in the way.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Callable
 from dataclasses import dataclass, replace

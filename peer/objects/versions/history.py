@@ -32,8 +32,6 @@ A restore from a backup adds versions at old places, by the rules of `peer.objec
 loses a version or brings back a removed one.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass

@@ -8,8 +8,6 @@ Rows are read from all shards at once. A key with many versions ends such a read
 shard. The rest of its rows are then read from that shard alone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from operator import attrgetter

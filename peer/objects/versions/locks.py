@@ -9,8 +9,6 @@ LOCK-3  A commit applies locks by the bucket's record, at the record's generatio
 Locks need format level 3: earlier peers would remove locked versions.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, date, datetime, timedelta
 from typing import Final, NamedTuple
 

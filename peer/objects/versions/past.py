@@ -5,8 +5,6 @@ PAST-1  A key's state at a time is its newest version, by place, that was not st
     marker says, or where further renames have taken it.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 

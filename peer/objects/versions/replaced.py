@@ -5,8 +5,6 @@ PAST-2  A key's state at a time is **lost** unless the oldest version after that
     can only keep a rewind from changing the key.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from peer.objects import fields

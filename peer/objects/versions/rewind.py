@@ -1,8 +1,6 @@
 """The two writes of a rewind (`peer.services.rewind`). Both get a version id also while versioning is suspended, so that
 they replace no null version (REWIND-1)."""
 
-from __future__ import annotations
-
 import contextlib
 from dataclasses import replace
 

@@ -3,8 +3,6 @@
 A chunk that no present owner holds is looked for at all its former owners, before it counts as absent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from peer.replication import meta

@@ -24,8 +24,6 @@ EPOCH-7  From that commit on the peer exchanges no messages with peers that read
     install the ring. It answers no message about the ring or the vote before that.
 """
 
-from __future__ import annotations
-
 import contextlib
 import zlib
 from collections.abc import Callable, Iterable, Iterator, Sequence

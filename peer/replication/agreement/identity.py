@@ -31,8 +31,6 @@ that knows of a later start is down while the copy starts. To ask for two other 
 peers of three from serving. The copy is found out when that peer returns, and says that it has voted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial

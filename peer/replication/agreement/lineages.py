@@ -4,8 +4,6 @@ A fork means that the member has run from two copies of one directory. Usually t
 start (`identity`). If all who could notice it were lost, the fork shows only when an original disk returns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 import msgpack

@@ -7,8 +7,6 @@ PROGRESS-1  Before a new owner answers for a partition, it deletes the rows that
 PROGRESS-2  That a partition is merged is durable before any other peer learns of it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from peer.replication import meta

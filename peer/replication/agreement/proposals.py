@@ -29,8 +29,6 @@ holds rows. Rows show that a fence was released since, which happens only when t
 (EPOCH-2).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 

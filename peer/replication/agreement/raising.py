@@ -9,8 +9,6 @@ RAISE-2  The newest level shuts out the earlier release, so it waits until every
 A joint epoch is never raised: new owners record their progress under its tag.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Mapping
 from contextlib import suppress

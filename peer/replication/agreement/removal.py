@@ -1,7 +1,5 @@
 """Admission of members and removal of dead ones, also during a change of the ring that waits for the dead."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 

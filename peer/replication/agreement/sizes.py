@@ -1,7 +1,5 @@
 """Asks members what they hold, for the changes of the ring that need room (`ring.room`) or remove fragments."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ CONFIRM-2  A peer confirms a write only from its durable rows, and only while th
     adds no reference, because on a fallback that reference would have no hint (CHUNK-6).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Sequence
 from functools import partial

@@ -11,8 +11,6 @@ While the epoch has an erasure code, large chunks are stored as fragments instea
 Other packages use `Chunks`. It writes with `put` and reads with `get`; each owner stores and reads chunks with its `store`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Callable, Collection, Sequence

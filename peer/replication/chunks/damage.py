@@ -3,8 +3,6 @@
 CHUNK-3  A damaged chunk is quarantined only if its row, read again, still names the damaged extent.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from collections.abc import Callable, Iterable

@@ -8,8 +8,6 @@ CHUNK-4  A chunk counts as lost only when every member of the ring has reported 
     other case the error is Unavailable.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The headers of bulk transfers. Like a message, each is an array of its kind and its fields."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Annotated, Any, Self
 

@@ -1,7 +1,5 @@
 """The index of where a peer's chunks are on its disk. `store` and `damage` share it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Protocol
 

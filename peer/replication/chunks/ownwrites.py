@@ -4,8 +4,6 @@ A write that has begun cannot be cancelled. So a hung disk would tie up all buff
 peer could accept no uploads although the other disks suffice. A write that is queued here can be cancelled like a transfer.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 

@@ -11,8 +11,6 @@ BUSY-3  A put waits for a far peer while its bytes move, however slowly: a fallb
     But only a few acknowledged puts keep their buffers for that, so that the slowest link does not hold up the others.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable
 

@@ -13,8 +13,6 @@ a fallback. Transfers and writes read them under leases of their own, which keep
 In a `window`, a slot counts as filled when its bytes are written. The put then leaves a receipt, and keeps no hints.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from contextlib import nullcontext
 from functools import partial

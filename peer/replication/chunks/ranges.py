@@ -7,8 +7,6 @@ A sibling is asked for a small range by a message, which needs no thread at eith
 link the answer would delay votes, and would show no progress.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from atoll.errors import AtollError, Corrupt, NotFound, Unavailable

@@ -4,8 +4,6 @@ AHEAD-1  A download may always fetch its next chunk. Further ones take at most a
     together, and none begins while a request waits for a buffer. So they cannot starve the chunks that are needed first.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine

@@ -1,7 +1,5 @@
 """Tracks which peers have written a chunk (`Receipt`), and confirms many such chunks at once (`Confirmation`)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 

@@ -7,8 +7,6 @@ The bytes of a part that was just uploaded may still be on their way to a far ow
 gets a hint, because a hint would make the cluster degraded.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from functools import partial
 

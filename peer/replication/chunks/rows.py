@@ -9,8 +9,6 @@ FRAG-8  Copies and fragments share the segments. So any check for extents in use
     it would punch holes into fragments.
 """
 
-from __future__ import annotations
-
 import contextlib
 import zlib
 from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """What the puts and gets of one peer share: its own store, the connections to other peers, and how prompt each owner was."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import Any, Protocol

@@ -1,7 +1,5 @@
 """Spreads large reads over the disks of this machine. This affects only speed."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -21,8 +21,6 @@ CHUNK-7  The commit that deletes a chunk's row is queued only if, in the same tu
     wait, as in CHUNK-2. So a durable reference keeps the bytes of its chunk.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import Counter

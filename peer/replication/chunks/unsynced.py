@@ -8,8 +8,6 @@ WRITE-3  A flush begins on request, after MAX_WAIT_S, or when MAX_BYTES or MAX_R
 WRITE-4  A peer with records from an earlier epoch reports neither that its fragments are in place, nor that it may leave.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial

@@ -11,8 +11,6 @@ CONFIRM-6  A request has at most MAX_CHUNKS unconfirmed chunks, besides its puts
 A request that fails confirms nothing more. The peers commit its writes anyway, and garbage-collect them (GARBAGE-4).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

@@ -12,8 +12,6 @@ DIGEST-2  While a partition is scanned, a commit changes the digest only if its 
     will follow.
 """
 
-from __future__ import annotations
-
 import zlib
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress

@@ -15,8 +15,6 @@ COPY-5  Fetched chunks are written without a sync. Until they are confirmed as d
     done, and their hints are not reported as delivered.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial

@@ -1,8 +1,6 @@
 """Registers as a dataset to copy. A row's version is its accepted ballot. A fetched row is stored like an accept that
 arrived late."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The writes that a pull has begun on this peer, so that one flush serves many of them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

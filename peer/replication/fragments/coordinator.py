@@ -4,8 +4,6 @@ Buffers are always taken in the same order: first for the chunk, then for its pa
 receives replicas. So neither the requests of one peer nor peers that send to each other can deadlock.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence

@@ -8,8 +8,6 @@ The reader checks the bytes, so holders are asked not to. A holder whose bytes f
 verification, so that it quarantines them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from contextlib import ExitStack
 from functools import partial

@@ -4,8 +4,6 @@ FRAG-3  Every request names k and index. A holder answers for exactly that fragm
     Otherwise two peers with the same fragment would count as two fragments.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from atoll.errors import AtollError, Corrupt, ProtocolError

@@ -6,8 +6,6 @@
 Transfers use these places directly. Only this peer's own fragment is laid out as a record, ready to be written to disk.
 """
 
-from __future__ import annotations
-
 from peer.base.buffers import PAGE_BYTES, Buffer
 from peer.storage.records import TRAILER_BYTES, fragment_sum, pack_trailer, record_bytes
 

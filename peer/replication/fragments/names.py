@@ -1,7 +1,5 @@
 """The name of a fragment: k u8 | index u8 | the name of its chunk. So the rows of one seat lie together."""
 
-from __future__ import annotations
-
 from ring.code import MAX_DATA, MAX_PARITY
 
 COPY = (1, 0)

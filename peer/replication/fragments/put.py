@@ -5,8 +5,6 @@ Fragments have no fallbacks: a put that cannot store enough gives up early, leav
 copies. In a `chunks.window`, written fragments count. The put then leaves a receipt, and keeps no hints.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from contextlib import ExitStack
 from functools import partial

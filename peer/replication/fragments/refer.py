@@ -1,7 +1,5 @@
 """Adds references to fragments that are stored already, with one message to each holder and one commit there."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import NamedTuple

@@ -8,8 +8,6 @@ FRAG-6  A chunk counts as lost only after SEARCHES searches in a row, under one 
     search suffices under an epoch without fragments.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from collections import Counter

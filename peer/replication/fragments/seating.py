@@ -4,8 +4,6 @@ FRAG-2  A reference, with or without bytes, is acknowledged on a majority of cop
     (`Epoch.enough`) that were confirmed under one epoch. Copies and fragments are never counted together.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from peer.replication.chunks.receipts import Receipt

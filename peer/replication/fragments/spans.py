@@ -3,8 +3,6 @@
 Nothing is decoded here. If a holder fails or is late, the range is left to `get`, which reads whole fragments.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 

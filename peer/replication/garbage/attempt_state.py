@@ -13,8 +13,6 @@ In every other case the data stays, for example if an owner is unreachable, a ga
 is unknown. If a single owner says that a head names an attempt, that is believed: a mistake only keeps too much.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import OrderedDict

@@ -25,8 +25,6 @@ in the ring. A register that records each closed attempt would not help: only th
 register may be deleted.
 """
 
-from __future__ import annotations
-
 import math
 import struct
 from collections.abc import Callable, Iterator

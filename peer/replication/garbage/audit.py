@@ -10,8 +10,6 @@ LAPSE-2  These are lapses: a report that this peer could not queue or deliver; a
     peer may have misled a walk, because its copy was outdated or could not be decoded.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from contextlib import suppress

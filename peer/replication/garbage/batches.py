@@ -1,7 +1,5 @@
 """Splits a request about many rows into messages that meet their deadline, even if each row costs the receiver a seek."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 
 from peer.base.jobs.env import Env

@@ -41,8 +41,6 @@ These races are safe:
 - A reader has the head of an object that is replaced. Bytes stay for `grace_s` after their last reference was dropped.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import Counter, OrderedDict, deque

@@ -7,8 +7,6 @@ FRAG-10  A fragment is an orphan only if it has no reference; a misplaced one wi
     its last reference, every live member must know none: after an adoption only former holders may know them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import heapq
 import math

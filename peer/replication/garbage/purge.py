@@ -14,8 +14,6 @@ PURGE-2  A partition is searched once, usually while its digest is built. From t
     are stored, unless there are more than MAX_NOTED in all partitions together.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing, suppress

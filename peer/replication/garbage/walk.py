@@ -10,8 +10,6 @@ GARBAGE-6  A restart loses what was collected. So until checking begins, the sto
     collected rows, and a peer that restarts often still finishes its pass.
 """
 
-from __future__ import annotations
-
 import logging
 import struct
 from collections.abc import Awaitable, Callable, Sequence

@@ -11,8 +11,6 @@ ADOPT-2  Before the first row is written, a durable mark says that an adoption i
     in the middle adopts the rest.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -18,8 +18,6 @@ With an erasure code, the holders of a partition's seats compare their fragments
 gained seat only the current holders are asked, because a former holder sends its fragments by itself (`coder`).
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import suppress

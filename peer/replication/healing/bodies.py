@@ -3,8 +3,6 @@
 SCRUB-3  While bodies wait in a batch, the stored position stays at the batch's first row.
 """
 
-from __future__ import annotations
-
 from peer.base.jobs.sorting import Scratch, Sorter
 
 COLLECT_S = 900.0

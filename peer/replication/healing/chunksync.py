@@ -15,8 +15,6 @@ COPY-7  A peer that catches up also needs the references of attempts that may be
     taken only after a change of the ring.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial

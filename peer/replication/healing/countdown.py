@@ -4,8 +4,6 @@ The queue length is a poor measure: the first comparison of a partition fetches 
 owners take no time. So this counts the partitions that no comparison has completed yet. Hashing makes them equally large.
 """
 
-from __future__ import annotations
-
 from peer.base.pace import Pace
 from ring.epoch import Epoch
 

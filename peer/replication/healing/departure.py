@@ -1,7 +1,5 @@
 """Stops a peer that the ring has removed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from atoll.errors import AtollError

@@ -8,8 +8,6 @@ SCRUB-2  A stored position is never ahead of the work: all rows before `start` a
     `end` whose records lie before `place` on the disk.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import NamedTuple
 

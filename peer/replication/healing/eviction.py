@@ -12,8 +12,6 @@ REMOVE-4  A change of the ring waits only STALLED_S for a single dead member who
     or is gone. The long wait is meant for machines that restart.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable

@@ -8,8 +8,6 @@ FORMER-2  An eviction overwrites only a row of an earlier epoch. So it does not 
     time, and a removal that was cancelled does not count for ever.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Sequence

@@ -4,8 +4,6 @@ FRAG-9  A holder's digest of a partition covers only the references of its curre
     their keys. So equal digests mean that no holder lacks a fragment that another one has, and a difference names the chunk.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Sequence
 

@@ -10,8 +10,6 @@
   becomes the keeper.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from math import inf

@@ -4,8 +4,6 @@ A pass takes one table of one bucket at a time, and reads all its shards side by
 once, in its own order. The position of a pass is durable.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Mapping, Sequence
 from functools import partial

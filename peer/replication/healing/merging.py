@@ -23,8 +23,6 @@ Partitions with equal digests need no comparison of rows. Every old owner answer
 stored that epoch.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from functools import partial

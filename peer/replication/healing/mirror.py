@@ -12,8 +12,6 @@ MIRROR-3  It does not do so if it has voted for a next epoch, because that epoch
 The new epoch keeps the generation, as nothing is lost. So backups continue, and an operator's override supersedes it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from peer.replication.replica import Replica

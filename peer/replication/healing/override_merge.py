@@ -12,8 +12,6 @@ OVERRIDE-4  A survivor deletes rows that it no longer owns only when all other m
     copies.
 """
 
-from __future__ import annotations
-
 from atoll.errors import AtollError
 from peer.base.jobs.workers import Worker
 from peer.replication.healing.fragmentsync import fellow_holders

@@ -4,8 +4,6 @@ Each peer stores the limit with a version, and sends it to every member that sta
 wins. It is not a register, because it must be known without a majority. Until a limit is first set, nothing is sent.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -10,8 +10,6 @@ RELEASE-3  It holds no last copy. What was written with two replicas or more is 
 RELEASE-4  No other member is still fetching, or this peer can no longer serve as a source.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from enum import Enum, auto
 

@@ -19,8 +19,6 @@ right after its rows were checked, while they are cached. A pass runs without lo
 the next. Damaged bytes are deleted only when a good copy has replaced them (CHUNK-5).
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from contextlib import suppress

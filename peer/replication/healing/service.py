@@ -1,7 +1,5 @@
 """Builds and starts all background workers of one peer, and passes cluster events on to them."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The workers' interface to this peer's own disks: rows, chunk files and buffers."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from typing import Protocol

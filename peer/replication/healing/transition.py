@@ -16,8 +16,6 @@ FRAG-7  A leaving member is removed only when it reports that it holds no fragme
     for automatic removal, or a mere restart would lose fragments.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from bisect import bisect_right

@@ -1,7 +1,5 @@
 """Records how the ring has changed while this peer ran, so that status can distinguish planned work from a fault."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from peer.base.reports.report import HealingReport

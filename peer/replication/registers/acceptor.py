@@ -16,8 +16,6 @@ ACC-6  While too many writes are queued, an owner promises nothing new, so that 
     as it could not store an accept.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 from collections import Counter

@@ -18,8 +18,6 @@ REG-5  A value stays chosen when owners of its majority replace it by a higher b
 Read `Registers.change` first, then `_Change.run`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass
 from functools import partial

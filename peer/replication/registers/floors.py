@@ -20,8 +20,6 @@ FLOOR-5  A new owner takes over promise and floor from a majority of the old own
 The promised ballot and the floor of a partition are stored in one row.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 import msgpack

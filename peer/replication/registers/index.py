@@ -18,8 +18,6 @@ INDEX-6  A cached answer was read while no commit of a row was queued, and is dr
     covers is queued.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Judges that several packages need. A judge decides what a change does with the current value of a register."""
 
-from __future__ import annotations
-
 from peer.replication.registers.coordinator import Assign, Current, Judge, Keep
 
 

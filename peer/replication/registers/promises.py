@@ -12,8 +12,6 @@ BOUND-4  An accept is a promise, too. If its ballot is above H, its commit also 
 H runs about two seconds ahead of the clock and is extended in the background, so a put rarely waits for it.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass

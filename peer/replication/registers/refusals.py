@@ -1,7 +1,5 @@
 """What a coordinator does after a round without a majority: wait out a temporary cause, or choose the error."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

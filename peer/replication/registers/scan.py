@@ -26,8 +26,6 @@ SCAN-6  An owner that walks leaves out a row only if it is a tombstone with a co
     tombstones, and the coordinator reads their registers.
 """
 
-from __future__ import annotations
-
 import asyncio
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence

@@ -20,8 +20,6 @@ SEEK-6  An owner that finds many tombstones and no full page sends a digest of e
     the request allows it. Equal digests count as equal strings. Otherwise the coordinator asks again (`DigestsDiffer`).
 """
 
-from __future__ import annotations
-
 import sys
 from bisect import bisect_right
 from collections import Counter, defaultdict

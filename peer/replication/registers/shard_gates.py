@@ -5,8 +5,6 @@ same turn of the event loop in which it queues a write to the shard, and writes 
 majority of the owners has closed the gate, no later write to the shard can succeed.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
 from contextlib import suppress

@@ -11,8 +11,6 @@ SUM-3  Partitions with the same owners in the same order share a group of sums. 
     exactly one owner, and all owners agree on which one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 

@@ -10,8 +10,6 @@ TICKET-2  Owners keep tickets in memory, and drop those that are not repeated. S
     others by LEASE_S at most.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial

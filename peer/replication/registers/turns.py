@@ -7,8 +7,6 @@ WAITING-1  A request waits for at most MAX_WAIT_S. Only the time that it loses b
     deadline. So a long queue is served, but without a majority all of its requests fail within the usual time.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from atoll.errors import Unavailable

@@ -10,8 +10,6 @@ ADDRESS-2  The new address is on the same interface as the old one. Failing that
     name of its interface is stored in the data directories, because at the next start the VPN may not be up yet.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Collection, Mapping
 

@@ -5,8 +5,6 @@ asks a seed to admit them. Each disk is an `Arrival`. Its field `member` is the 
 name or id of a dead member that it replaces, or "". Clock and network are passed in, so a simulator can run this code.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 

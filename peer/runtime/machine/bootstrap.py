@@ -22,8 +22,6 @@ So a second cluster can arise only if no machine of the list holds any trace of 
 ticket and the first acceptance.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import astuple, dataclass

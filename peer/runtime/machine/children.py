@@ -5,8 +5,6 @@ Each child has a socket to the supervisor. On it the child sends `NAME=value` li
 supervisor dies. The supervisor has one thread and no event loop, so forking is safe.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

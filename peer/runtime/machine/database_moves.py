@@ -3,8 +3,6 @@
 `peer.storage.relocation` moves them. The supervisor never does: the commands do it before they start one.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Mapping
 from contextlib import suppress

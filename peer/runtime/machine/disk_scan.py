@@ -3,8 +3,6 @@
 `atoll serve` and `atoll setup` plan from these scans. A disk may hang, so the supervisor runs each scan in its own process.
 """
 
-from __future__ import annotations
-
 import errno
 import json
 import os

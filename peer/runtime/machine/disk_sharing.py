@@ -4,8 +4,6 @@ A machine is one zone. With at least as many zones as replicas it holds at most 
 share a disk. With an erasure code it may still hold several fragments of one object. `--trial` accepts both risks.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from pathlib import Path
 

@@ -11,8 +11,6 @@ DISK-6  If disks have continued without each other (a split brain), only one sid
     for the operator.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from collections import Counter

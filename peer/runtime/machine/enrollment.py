@@ -5,8 +5,6 @@ members, and stores it and the cluster key on each. `bootstrap` and `admission` 
 to real sockets and directories.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import hmac

@@ -1,7 +1,5 @@
 """The messages that tell the operator why no peer process is started for a data directory, and what to do."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 from typing import Literal, NamedTuple

@@ -3,8 +3,6 @@
 Device numbers, inode numbers and `f_fsid` are of no use: on some file systems, each of them changes with a new mount.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Builds the first epoch of a cluster that `atoll serve` creates. `code` is `MachineConfig.code`."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import lru_cache

@@ -4,8 +4,6 @@ It reads only sysfs and udev's database. That spins up no disk, and needs neithe
 service cannot see. A device is named by its major and minor number, as in "8:16".
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable

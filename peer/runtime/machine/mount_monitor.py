@@ -3,8 +3,6 @@
 An idle peer writes nothing, so it would meet no error. Nothing here may read from a disk, because that would spin it up.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

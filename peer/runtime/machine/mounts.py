@@ -3,8 +3,6 @@
 Atoll uses this to notice that a disk is not mounted, and that two directories would fail together.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import re

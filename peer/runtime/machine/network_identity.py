@@ -8,8 +8,6 @@ Nothing is sent to other machines. A wrong result does no harm to data: before t
 every entry over the network, and checks that one of the answers is its own.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import logging
 import socket

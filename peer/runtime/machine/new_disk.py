@@ -5,8 +5,6 @@ cluster key and the epoch. DIR/peer.json is written last, so after a crash the d
 id.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Collection, Sequence

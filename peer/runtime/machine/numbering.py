@@ -4,8 +4,6 @@ Some peer should have the first port, because the `--join` lists of other machin
 and port once it has them, and a replacement takes over those of the dead disk.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import itertools
 import math

@@ -3,8 +3,6 @@
 Normally peers send the alerts. Here the supervisor does, from a child process, because the network may hang.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -4,8 +4,6 @@ An option on the command line (`machine.given`) overrides what a disk has stored
 disk has stored nothing, so it inherits the options of the machine's first member.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ Every scan and every write is a job, so a disk that hangs delays the others only
 result, or None while it has none.
 """
 
-from __future__ import annotations
-
 import logging
 import signal
 import time

@@ -4,8 +4,6 @@ Each disk has a copy in DIR/machine.json, and the machine's state directory has 
 disks, so any one of them shows which others are missing. The ring does not depend on these files.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from pathlib import Path
 

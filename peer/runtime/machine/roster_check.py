@@ -1,7 +1,5 @@
 """Compares the scans with the roster, to find which disks are present, and computes the next roster. Does no I/O."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The options of one machine. `atoll serve` (tools/serve/command.py) builds them for the supervisor."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path

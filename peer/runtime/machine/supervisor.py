@@ -15,8 +15,6 @@ MACHINE-3  A starting machine is ready only when the file of `--apply` is applie
 MACHINE-4  With a wildcard `--host` the peers call each other at loopback, so they need neither an address nor a name server.
 """
 
-from __future__ import annotations
-
 import gc
 import logging
 import os

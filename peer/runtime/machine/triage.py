@@ -4,8 +4,6 @@ The checks protect data. They exclude a directory if a peer there might write to
 mounted), serve a stale copy, or put two copies on one disk. This module does no I/O.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Literal

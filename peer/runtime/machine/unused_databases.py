@@ -3,8 +3,6 @@
 Whether one is still needed depends on the ring, so `peer.health.status.precautions` decides that.
 """
 
-from __future__ import annotations
-
 import os
 import sqlite3
 from collections.abc import Mapping

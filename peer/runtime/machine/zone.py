@@ -4,8 +4,6 @@ Normally all its peers have the machine's name as their zone. Once chosen, the z
 disks change. A backup to a local folder refers to its machine by the zone, and would stop if that changed unasked.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Sequence
 

@@ -7,8 +7,6 @@ version of an object, to a part of an unfinished upload, or to a bucket's encryp
 Under a code it is as good if every holder has its fragment; if neither form is complete, that with more members is counted.
 """
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable, Sequence
 from contextlib import ExitStack, closing, suppress

@@ -1,7 +1,5 @@
 """Restores a chunk from the fragments that stopped peers hold, whatever their seats and codes were."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import combinations
 

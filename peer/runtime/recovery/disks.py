@@ -1,8 +1,6 @@
 """The data directories of stopped peers, read-only: one directory (`Disk`), and the registers (`Copies`) and chunks
 (`ChunkIndex`) in several."""
 
-from __future__ import annotations
-
 import heapq
 import sqlite3
 import tempfile

@@ -4,8 +4,6 @@ For each register, the accepted value with the highest ballot on any of the disk
 never acknowledged. It is never older than the last acknowledged write that these disks hold intact.
 """
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack

@@ -7,8 +7,6 @@ survivor and spreads from there. Before a survivor answers requests under the ne
 (`peer.replication.healing.override_merge`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Sequence

@@ -5,8 +5,6 @@ mixes old pages with new ones. But after a crash the log holds acknowledged writ
 two cases apart: its writes may fail, so it can record a clean stop beside a valid log.
 """
 
-from __future__ import annotations
-
 import shlex
 import shutil
 from contextlib import closing

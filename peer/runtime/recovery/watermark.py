@@ -12,8 +12,6 @@ WATERMARK-3  After a crash, a copy that lacks only the last seconds looks like t
     No segment is spared for a second period, or repeated crashes would keep deleted data for ever.
 """
 
-from __future__ import annotations
-
 import os
 import zlib
 from contextlib import suppress

@@ -18,8 +18,6 @@ neither `remove` nor a crash leaves a target whose salt the cluster lacks. If th
 also their key, and is never replaced (HIDDEN-2).
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import secrets

@@ -8,8 +8,6 @@ COPIER-3  A new file gets a later time than all listed files of its slot. So a s
     newer one of a quicker peer. Each peer therefore reads the cluster again afterwards, and starts over if the key changed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple

@@ -7,8 +7,6 @@ COPIER-7  A restore to a time that was claimed must always give the same result.
     dated after that claim, even if it happened before. Only a file that replaces a lost one may be dated before a claim.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from peer.base.times import SECOND_US

@@ -1,7 +1,5 @@
 """Writes the files for one version of a key to the target. The caller decides what to write."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 
 from atoll.errors import Corrupt

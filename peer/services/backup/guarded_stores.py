@@ -3,8 +3,6 @@
 Cloud metadata addresses are always forbidden. Loopback and link-local addresses are allowed only with `local`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path

@@ -8,8 +8,6 @@ It owns the connection to the target and the `Copier`, which writes the files of
 - It slows transfers down to this peer's share of the backup's rate limit.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence

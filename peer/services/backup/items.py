@@ -3,8 +3,6 @@
 The copier knows only areas and their **items**, the versions of a key, so it treats objects and accounts alike.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from dataclasses import dataclass
 from types import MappingProxyType

@@ -8,8 +8,6 @@ JOURNAL-3  A clean stop saves the journal. The next start continues it if the da
     start takes a new id, and a cursor with an earlier id is valid only up to where that run ended.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Mapping, Sequence
 from itertools import islice

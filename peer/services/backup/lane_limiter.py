@@ -6,8 +6,6 @@ start and add to the same batch. A key holds buffers and threads only during its
 those.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager

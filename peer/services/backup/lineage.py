@@ -15,8 +15,6 @@ LINEAGE-4  A leader writes a serial before its first copy, and after a peer's cl
     to a snapshot with saved journals (JOURNAL-3), and would never learn of what it has copied since.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from atoll.errors import Conflict

@@ -5,8 +5,6 @@ The counter of a register's ballot is a time in microseconds, so a ballot also s
 All reads run with the system's rights. With a caller's rights, a key that the caller may not read would look deleted.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """Finds the buckets that no backup copies, so that the operator can be warned. Does no I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The intervals and limits of backups. Simulations and tests shorten them."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

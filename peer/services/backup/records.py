@@ -11,8 +11,6 @@ its fields cannot change. Newer fields are entries of its dictionary `more`.
 | `c` | RestoreHeartbeat | the last sign of life from a restore command |
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 

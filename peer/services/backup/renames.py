@@ -12,8 +12,6 @@ RENAMED-3  After a failed duplication, the upload uses another file name. Otherw
     overwrite the upload, whose ciphertext and hash are different.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Awaitable, Callable
 from typing import Final

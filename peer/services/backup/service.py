@@ -7,8 +7,6 @@ A peer that knows of no backup sends and reads nothing. The peers that store the
 commit it, and notify its leader. All other peers learn of it from the leader's first poll.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

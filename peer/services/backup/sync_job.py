@@ -1,7 +1,5 @@
 """The arguments and counters that all steps of one sync share."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass
 

@@ -9,8 +9,6 @@ COPIER-6  The content of a key's newest version has a later time in its name tha
     wrong. People who choose among a key's contents without Atoll rely on that order.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Final

@@ -13,8 +13,6 @@ TAKEOVER-3  A takeover that these rules allow can still lose files, for example 
     So the commands list the files that the cluster lacks before they ask for the takeover.
 """
 
-from __future__ import annotations
-
 from enum import Enum, auto
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """The refusals and warnings for the decisions of `takeover`. Peers and the command line both use them."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from atoll.errors import Conflict

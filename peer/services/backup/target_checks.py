@@ -1,7 +1,5 @@
 """Tests a target before a backup is added: it must work, and it must not be this cluster's own storage."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 from collections.abc import Iterable, Sequence

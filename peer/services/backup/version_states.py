@@ -7,8 +7,6 @@ An ETag with a dash is a hash over the hashes of the object's **chunks**, whose 
 that verifies a download must know the chunk size of the cluster that computed the ETag.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Final
 
 import msgpack

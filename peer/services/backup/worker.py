@@ -6,8 +6,6 @@ tickets whose outcome it still waits for. So a lost reply loses nothing, and an 
 If a key turns out to be too large for its lane, the worker reports that, and the leader orders it again for the right lane.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence

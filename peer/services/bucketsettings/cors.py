@@ -1,8 +1,6 @@
 """CORS rules: which pages of other sites may use a bucket through a browser. `peer.gateway.s3.subresources.cors` answers by
 them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """Where the settings of buckets are stored. What a place holds is a stored format (docs/internals/formats.md)."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Awaitable, Callable
 from typing import Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """What a new policy of a bucket has to pass. `peer.identity.access.policy` has the language."""
 
-from __future__ import annotations
-
 import json
 
 from msgspec import Struct

@@ -4,8 +4,6 @@
 holds both to the same fields.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import UNSET, Struct, UnsetType

@@ -1,7 +1,5 @@
 """An entry of the table of bucket settings, and the one way in which both ports read and change it."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any, NamedTuple, Protocol

@@ -4,8 +4,6 @@ A new setting is a type, a check and an entry here. That gives it API routes, th
 `atoll bucket setting BUCKET NAME`. If S3 has it, its XML is an entry in `peer.gateway.s3.subresources.settings`.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from typing import Annotated, Any, Final

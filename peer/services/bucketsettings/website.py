@@ -1,7 +1,5 @@
 """A bucket's website: its documents and redirects, and their check. `peer.gateway.s3.site` serves it."""
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import Annotated, Final

@@ -12,8 +12,6 @@ CKEY-3  A key leaves DIR/cluster.key only after an epoch that replaces it is dur
 CKEY-4  A peer that lacks the key in use does not serve. No key is ever sent to it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Sequence

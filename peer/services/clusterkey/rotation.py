@@ -6,8 +6,6 @@
 4. The stored secrets are sealed with the new key. Until then they open with the former one (CKEY-2).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable

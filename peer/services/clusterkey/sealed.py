@@ -12,8 +12,6 @@ SEAL-3  Nothing stays sealed below SEALED_LEVEL, where a release without seals m
 A plain hash of a secret that somebody chose would confirm a guess. So such a hash is stored only sealed, or keyed.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress

@@ -3,8 +3,6 @@
 A new kind of record with a sealed field needs a line in SEALED.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from functools import partial

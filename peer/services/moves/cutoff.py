@@ -3,8 +3,6 @@
 Only the versions of members that did not answer, and restored ones, are judged by their dates.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Authorizes and moves one file, for a single request or as part of a move."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 from functools import partial
 from typing import NamedTuple, Protocol

@@ -1,8 +1,6 @@
 """Records in the links and shares of all users that their files are being moved or deleted
 (`peer.identity.access.following`)."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Mapping
 from typing import Literal

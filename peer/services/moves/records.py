@@ -1,7 +1,5 @@
 """The record of a move. It is stored in the table `running`, which has one shard, and after the move in `ended`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import pairwise
 from typing import Final, NamedTuple

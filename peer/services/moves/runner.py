@@ -1,7 +1,5 @@
 """Carries out an admitted move, resuming from the progress in its record."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import logging

@@ -1,7 +1,5 @@
 """Authorizes a move's steps as the request that started it (MOVE-2), and only in its original buckets (MOVE-4)."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from typing import ClassVar, Final
 

@@ -4,8 +4,6 @@ The peer that gets the request runs the move. The owners of the table `running` 
 stopped. They poll their own copies of the table, so no message is sent while it is empty.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

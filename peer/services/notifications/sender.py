@@ -17,8 +17,6 @@ NOTIFY-4  After a target refused an event, it is tried again with one event afte
 NOTIFY-5  Announced events are settled even while their target refuses, as the head's history only goes back some changes.
 """
 
-from __future__ import annotations
-
 import logging
 from collections import deque
 from collections.abc import Collection, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Finds out whether an announced change happened, if its coordinator has not said so (EVENT-3)."""
 
-from __future__ import annotations
-
 from atoll.errors import NotFound
 from peer.objects.events import Event, is_removal
 from peer.objects.heads import NULL

@@ -4,8 +4,6 @@ Each target is one record, stored under its name. So a target that is deleted an
 events of the same buckets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 

@@ -4,8 +4,6 @@ The body has `Records`, which receivers of S3's events expect, and also `EventNa
 webhooks expect.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from typing import Any, Final

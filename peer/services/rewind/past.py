@@ -1,7 +1,5 @@
 """Reads how objects were at an earlier time (PAST-1), with the rights of the request's sender."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple, Protocol

@@ -5,8 +5,6 @@ REWIND-6  A rewind adds before it removes. A first pass changes nothing, and mea
     deleted nor changed while it has content that could not be restored to another key.
 """
 
-from __future__ import annotations
-
 from typing import Final, Literal
 
 from msgspec import Struct, field

@@ -11,8 +11,6 @@ REWIND-5  A key whose state is lost (PAST-2) stays as it is, and so does a file 
     a key deleted if it has received a null version since, which may have replaced the one of that time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections import defaultdict

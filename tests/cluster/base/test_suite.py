@@ -1,7 +1,5 @@
 """Goal: the suite reports no false success, and its measuring tools tell the truth."""
 
-from __future__ import annotations
-
 import ast
 import os
 import subprocess

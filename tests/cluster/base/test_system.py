@@ -1,7 +1,5 @@
 """Goal: every name that only some builds of Python have has a fallback that does the same, and one place of use."""
 
-from __future__ import annotations
-
 import mmap
 import os
 import re

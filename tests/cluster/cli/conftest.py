@@ -1,7 +1,5 @@
 """Fixtures that the tests of commands share."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from pathlib import Path

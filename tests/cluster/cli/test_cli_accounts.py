@@ -1,7 +1,5 @@
 """Signing in on the command line, with real peers."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import secrets

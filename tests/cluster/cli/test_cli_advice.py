@@ -1,7 +1,5 @@
 """Goal: after a common mistake, the command line says what happened and what to do. The peers are real."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 from typing import Any

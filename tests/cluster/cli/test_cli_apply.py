@@ -1,7 +1,5 @@
 """`atoll apply`, what `serve --apply` does at a start, and given access keys, with real peers and boto3."""
 
-from __future__ import annotations
-
 import json
 import logging
 import re

@@ -1,7 +1,5 @@
 """Commands say who will see what they store, and leave no share to the next file of its name."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`sync`, `put -r` and `get -r` send small files in batches, and single requests for whatever a batch has not done."""
 
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 

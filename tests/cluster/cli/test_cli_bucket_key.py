@@ -1,7 +1,5 @@
 """Goal: `atoll mb --key` gives an application a key for one bucket, and `key create` makes no key that cannot work."""
 
-from __future__ import annotations
-
 import json
 import re
 import secrets

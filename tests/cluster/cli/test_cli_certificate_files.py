@@ -1,7 +1,5 @@
 """Goal: all options for certificates accept the same files, and refuse the others in the same words."""
 
-from __future__ import annotations
-
 import shutil
 import ssl
 import subprocess

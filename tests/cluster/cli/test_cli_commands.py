@@ -1,7 +1,5 @@
 """Goal: options, profiles, views of the cluster, exit codes and start-up of the command line work as documented."""
 
-from __future__ import annotations
-
 import importlib.metadata
 import json
 import os

@@ -1,7 +1,5 @@
 """Goal: TAB completes commands, buckets, keys, profiles, peers and files, and stays silent when no cluster answers."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import pty

@@ -1,7 +1,5 @@
 """Goal: `atoll doctor` finds problems of a peer's machine, directory and cluster, says what to do, and changes nothing."""
 
-from __future__ import annotations
-
 import socket
 from datetime import timedelta
 from pathlib import Path

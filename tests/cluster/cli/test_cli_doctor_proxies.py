@@ -1,7 +1,5 @@
 """Goal: `atoll doctor` finds what a real proxy changes, names the line that mends it, and changes nothing."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Goal: with --endpoint, stored credentials go only to the cluster of their profile."""
 
-from __future__ import annotations
-
 import json
 import secrets
 import socket

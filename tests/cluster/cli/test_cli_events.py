@@ -1,7 +1,5 @@
 """`atoll events`, and the recorded events that the tests of the screens use."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`atoll find`, the sorting of `du`, and what `ls` and `du` show of other tenants."""
 
-from __future__ import annotations
-
 import secrets
 import shlex
 import weakref

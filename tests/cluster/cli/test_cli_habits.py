@@ -1,7 +1,5 @@
 """Goal: what users of `aws s3`, `mc` and `rclone` type works, or the error names Atoll's way."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -3,8 +3,6 @@
 Only what stands for the reader's own is replaced: KEY, and the addresses of a webhook and a provider, which run here.
 """
 
-from __future__ import annotations
-
 import inspect
 import json
 import re

@@ -4,8 +4,6 @@ Each line of a tour runs twice. The second run, with `-o json`, gets the answers
 moment and the same change. `tests/support/cli/facts.py` compares them.
 """
 
-from __future__ import annotations
-
 import inspect
 import json
 import shlex

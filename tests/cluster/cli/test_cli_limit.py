@@ -1,7 +1,5 @@
 """`--limit` of `put`, `get`, `cp` and `sync`."""
 
-from __future__ import annotations
-
 import os
 import threading
 from pathlib import Path

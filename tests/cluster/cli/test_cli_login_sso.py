@@ -1,7 +1,5 @@
 """`atoll login --sso`, with a provider on loopback."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

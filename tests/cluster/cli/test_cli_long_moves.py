@@ -1,7 +1,5 @@
 """Goal: no way to move a folder splits it because one new key is too long."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

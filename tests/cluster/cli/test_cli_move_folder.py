@@ -1,7 +1,5 @@
 """`atoll mv -r --rename`, which the cluster carries out."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from pathlib import Path
 from unittest.mock import Mock

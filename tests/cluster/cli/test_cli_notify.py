@@ -1,7 +1,5 @@
 """Goal: `atoll bucket notify` obeys each of its options, or says why it has no effect."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Goal: the commands for buckets and objects work as docs/use.md says, with their exit codes and output streams."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Goal: `atoll peer` takes its options as docs/settings.md says, and refuses invalid ones before it starts."""
 
-from __future__ import annotations
-
 import errno
 import json
 import re

@@ -1,7 +1,5 @@
 """Goal: users, tenants and access keys can be managed from Python and on the command line, with real peers."""
 
-from __future__ import annotations
-
 import secrets
 from datetime import UTC, datetime, timedelta
 from typing import Any

@@ -1,7 +1,5 @@
 """`atoll policy`, `atoll group`, `atoll key check`, and policies in `atoll apply`, with real peers and boto3."""
 
-from __future__ import annotations
-
 import json
 import re
 import secrets

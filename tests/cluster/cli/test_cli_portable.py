@@ -1,7 +1,5 @@
 """Goal: the client and the commands work on Windows and macOS, and on no disk does one key replace another's file."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

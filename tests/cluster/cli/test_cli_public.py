@@ -1,7 +1,5 @@
 """Goal: commands and files open exactly what they name, keep every Deny, and leave nothing open when they take it back."""
 
-from __future__ import annotations
-
 import json
 import re
 import secrets

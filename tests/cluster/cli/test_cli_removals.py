@@ -1,7 +1,5 @@
 """Goal: with `-o`, `atoll rm` says exactly what it has removed, in the one JSON object that scripts expect."""
 
-from __future__ import annotations
-
 import sys
 from typing import Any
 from uuid import uuid4

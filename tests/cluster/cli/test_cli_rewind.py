@@ -1,7 +1,5 @@
 """Goal: `atoll rewind`, `ls --at` and `get --at` work with real peers."""
 
-from __future__ import annotations
-
 import shlex
 import signal
 import subprocess

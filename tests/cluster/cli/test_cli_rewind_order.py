@@ -1,7 +1,5 @@
 """Goal: going back adds before it removes (REWIND-6), and may use twice a quota (QUOTA-4)."""
 
-from __future__ import annotations
-
 import json
 import shlex
 

@@ -1,7 +1,5 @@
 """`atoll share` and the clients' methods behind it, against real peers."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import timedelta
 from pathlib import Path

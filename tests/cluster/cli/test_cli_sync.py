@@ -1,7 +1,5 @@
 """Goal: `atoll sync` makes one tree equal to another and transfers only differences. `atoll du` sums up sizes."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ Both trees are generated. The one premise is that of the manual: two files of on
 the disk's clock, have the same content.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ nothing, and no download lets anybody read what they could not read at the sourc
 The machines have generated umasks and trees. `test_cli_sync_law.py` has the law of one run, on all kinds of disks.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from pathlib import Path, PurePosixPath

@@ -1,7 +1,5 @@
 """Goal: on a terminal, commands about the cluster show only what a person needs. A pipe still gets everything."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

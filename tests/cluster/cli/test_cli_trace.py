@@ -1,7 +1,5 @@
 """`atoll trace`, with the refusals that boto3 meets."""
 
-from __future__ import annotations
-
 import json
 import secrets
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """Goal: private and empty folders, links, and names that clash come back safely, with each command that moves a tree."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import signal

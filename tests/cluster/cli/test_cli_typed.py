@@ -1,7 +1,5 @@
 """Input that is valid, but probably not what its author meant, is refused or gets a warning."""
 
-from __future__ import annotations
-
 import base64
 import json
 import secrets

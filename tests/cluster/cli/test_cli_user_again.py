@@ -1,7 +1,5 @@
 """A user who was deleted by mistake, and is created again."""
 
-from __future__ import annotations
-
 import json
 
 from tests.support.backup.drills import succeed

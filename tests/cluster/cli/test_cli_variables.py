@@ -1,7 +1,5 @@
 """Commands refuse a variable that is a near miss of one of their options, and accept all that Atoll itself uses."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

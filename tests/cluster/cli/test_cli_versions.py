@@ -1,7 +1,5 @@
 """Goal: versions, object lock and tags work on the command line, with real peers."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 from unittest.mock import Mock

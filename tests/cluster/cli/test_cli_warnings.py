@@ -1,7 +1,5 @@
 """Commands say so when they lift a protection, or leave something open that the user may think closed."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,8 +1,6 @@
 """`atoll status --watch --plain`: each change is a line, progress is printed ever less often, and the output says which peer
 answers."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import json

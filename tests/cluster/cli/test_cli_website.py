@@ -1,7 +1,5 @@
 """`atoll bucket website`, and where peers serve websites."""
 
-from __future__ import annotations
-
 import http.client
 import json
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Goal: programs can import the package `atoll`, and the command `atoll` finds its own modules from any directory."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

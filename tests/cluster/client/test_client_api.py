@@ -1,7 +1,5 @@
 """Goal: both clients work as documented, also while peers fail."""
 
-from __future__ import annotations
-
 import errno
 import io
 import os

@@ -1,7 +1,5 @@
 """Goal: both clients handle copies, uploads in parts, versions and tags with real peers."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from typing import Any

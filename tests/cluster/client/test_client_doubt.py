@@ -1,7 +1,5 @@
 """Goal: a client never reports "nothing changed" for a write that one of its attempts may have applied."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Goal: a connection is closed when a program stops reading a download or a stream of events."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from collections.abc import AsyncIterator, Callable, Iterator

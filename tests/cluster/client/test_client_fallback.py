@@ -1,7 +1,5 @@
 """Goal: a new client of a profile starts while the profile's machine is down, and keeps its keys from strangers."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import threading

@@ -1,7 +1,5 @@
 """Goal: `exists` is False only for a missing object, and a file from `open` reads one version, or fails."""
 
-from __future__ import annotations
-
 import io
 import os
 import random

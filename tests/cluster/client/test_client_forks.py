@@ -1,7 +1,5 @@
 """Goal: a client that was used before os.fork() works in every process, and each process gets its own answers."""
 
-from __future__ import annotations
-
 import http.client
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Goal: an AsyncClient works on several event loops one after another, and raises an error if two use it at once."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Goal: AsyncClient ends transfers as Client does, although aiohttp sends and reads in tasks of its own."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from typing import Any

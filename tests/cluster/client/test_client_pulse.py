@@ -1,7 +1,5 @@
 """Goal: a client notices a silent peer within about a second, and repeats that peer's requests elsewhere."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from random import Random

@@ -4,8 +4,6 @@ other client's change, makes nothing twice, and either succeeds or says that its
 Method: a relay in front of a real peer passes the write on, lets another client change the state, and drops the answer.
 """
 
-from __future__ import annotations
-
 import itertools
 import secrets
 from collections.abc import Callable, Iterator

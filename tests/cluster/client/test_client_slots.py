@@ -1,7 +1,5 @@
 """Goal: concurrent requests share a bounded number of connections and wait for free ones."""
 
-from __future__ import annotations
-
 import asyncio
 import resource
 import threading

@@ -1,7 +1,5 @@
 """Goal (PULSE-4): a request outlasts its deadline while the peer says that disks are waking, and only then."""
 
-from __future__ import annotations
-
 import json
 import threading
 from contextlib import nullcontext, suppress

@@ -1,8 +1,6 @@
 """Goal: the clients' part of TLS: which certificates they trust, what their errors say, and what a broken connection
 returns."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import socket

@@ -1,7 +1,5 @@
 """Goal: both clients send large bodies in parts through the living peers, and continue interrupted uploads."""
 
-from __future__ import annotations
-
 import io
 import random
 from collections import Counter

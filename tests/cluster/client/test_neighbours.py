@@ -3,8 +3,6 @@
 These tests unpack a wheel beside the environment's dependencies. tests/repo/test_dist.py installs it in the usual ways.
 """
 
-from __future__ import annotations
-
 import sys
 import sysconfig
 import venv

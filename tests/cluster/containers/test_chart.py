@@ -1,7 +1,5 @@
 """The chart in a real API server, whose pods podman runs (tests/support/deploy/kubernetes.py)."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Traefik routes the chart's Ingress to pods with and without TLS. It reads the objects from a simulated API server."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import re

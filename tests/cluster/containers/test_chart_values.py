@@ -1,7 +1,5 @@
 """What Helm makes of the chart's values, and which it refuses."""
 
-from __future__ import annotations
-
 import base64
 import json
 import tomllib

@@ -1,7 +1,5 @@
 """The image, built and run by podman: alone, by Docker Compose, and on the volumes of the released image."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

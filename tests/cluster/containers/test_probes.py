@@ -1,7 +1,5 @@
 """The image's health check and the chart's hook before a stop, beside a real `atoll serve` in a network of its own."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Iterator
 from pathlib import Path

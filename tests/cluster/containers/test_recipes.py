@@ -1,7 +1,5 @@
 """The manual's timers under a real systemd. Their programs have tests of their own; here each only counts its runs."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests import ROOT

@@ -1,7 +1,5 @@
 """`atoll setup --rows` under a real systemd, with the unit's sandbox and the service's own user."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """`make install` and `atoll setup` under a real systemd. The commands of the first two tests are taken from the manual."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

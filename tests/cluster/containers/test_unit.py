@@ -1,7 +1,5 @@
 """The unit under a real systemd, which is process 1 of a container of the image."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests import ROOT

@@ -1,7 +1,5 @@
 """A server's first year under a real systemd. Its owner reads the alerts, and runs what they and the manual say."""
 
-from __future__ import annotations
-
 import json
 import re
 import ssl

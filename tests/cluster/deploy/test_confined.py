@@ -1,7 +1,5 @@
 """Peers work as process 1 and within the limits of the systemd unit, without a container engine or a running systemd."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Goal: a release has one version, only tracked files, and a licence for each dependency. test_dist.py builds one."""
 
-from __future__ import annotations
-
 from importlib.metadata import Distribution
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A program whose Python goes away: what the running service notices and sends, and what the command says afterwards."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The dashboard, the alerts and the example configuration agree with the metrics of a live peer and with the documents."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Clients that never retry see no error while three machines restart in turn behind the proxies of deploy/."""
 
-from __future__ import annotations
-
 import io
 import threading
 import time

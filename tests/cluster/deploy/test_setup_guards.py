@@ -1,7 +1,5 @@
 """The guards of SETUP-1 to SETUP-5 that act before the service starts, with real files."""
 
-from __future__ import annotations
-
 import os
 import stat
 import subprocess

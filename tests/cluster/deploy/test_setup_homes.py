@@ -1,7 +1,5 @@
 """A reader follows docs/homes.md, with wireguard-go on shaped lines. The commands and WireGuard's file are the page's."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

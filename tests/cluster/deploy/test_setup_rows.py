@@ -1,7 +1,5 @@
 """`atoll setup --rows`, with real peers and a stand-in for systemd."""
 
-from __future__ import annotations
-
 import errno
 import os
 import tempfile

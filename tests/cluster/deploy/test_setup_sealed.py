@@ -1,7 +1,5 @@
 """After the loss of the system disk, a kit opens the sealed disks if it has either of their keys."""
 
-from __future__ import annotations
-
 import os
 
 import pytest

@@ -1,7 +1,5 @@
 """A cluster never begins to write a backup that has newer data, or reads an outdated one, without saying so."""
 
-from __future__ import annotations
-
 import re
 import shutil
 from datetime import UTC, datetime

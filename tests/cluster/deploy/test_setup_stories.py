@@ -1,7 +1,5 @@
 """`atoll setup` from start to end, with real peers and a stand-in for systemd. tests/cluster/containers has the real one."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

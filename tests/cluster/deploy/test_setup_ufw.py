@@ -3,8 +3,6 @@
 ufw is enabled only in a private network and mount namespace, with a copy of its files. The VPNs are veth pairs.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

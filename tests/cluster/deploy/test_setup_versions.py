@@ -1,7 +1,5 @@
 """Setup refuses an upgrade beside peers that are too old, and during a change of a ring below the floor."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import threading

@@ -1,7 +1,5 @@
 """`atoll setup --zone`, with real peers and a stand-in for systemd."""
 
-from __future__ import annotations
-
 import socket
 from contextlib import closing, contextmanager
 

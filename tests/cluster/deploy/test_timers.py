@@ -1,7 +1,5 @@
 """The manual's recurring jobs are systemd timers, because Fedora and minimal Ubuntu have no cron."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

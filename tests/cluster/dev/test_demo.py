@@ -1,7 +1,5 @@
 """Goal: `atoll demo` runs its whole tour with real peers, and leaves no processes or files behind however it ends."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

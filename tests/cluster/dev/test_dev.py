@@ -1,7 +1,5 @@
 """Goal: `atoll dev` starts, watches, adopts and stops peers, and leaves none running. Stand-ins take the place of peers."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import pty

@@ -1,7 +1,5 @@
 """Goal: `atoll dev add`, `freeze` and `corrupt` work on a running cluster, and change nothing if they fail."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

@@ -1,8 +1,6 @@
 """Goal: the ports, directories, commands and pid files of a dev cluster are right, and conflicts are found before a
 start."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import socket

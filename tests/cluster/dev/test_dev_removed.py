@@ -1,7 +1,5 @@
 """Goal: a peer that was removed from a dev cluster stays out, and nothing that `atoll dev` shows leads to it."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

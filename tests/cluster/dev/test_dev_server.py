@@ -1,7 +1,5 @@
 """The socket of `atoll dev`, through which peers are broken and restored. Most tests use stand-ins for peers."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Goal: `atoll dev` starts a cluster with the user's settings and all its peers, and shows it when it is healthy."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

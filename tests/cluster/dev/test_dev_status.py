@@ -1,7 +1,5 @@
 """What status says of the peers that `atoll dev` has yet to bring into the ring."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Goal: a cluster of `atoll dev --tls`, with real peers, can be used with nothing but its profile."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

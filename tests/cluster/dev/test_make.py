@@ -1,7 +1,5 @@
 """Goal: make works in a folder with a space in its path, and says what it installs. Scripts stand in for the programs."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The README's commands for the local cluster work from top to bottom as they are written, on a real terminal."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

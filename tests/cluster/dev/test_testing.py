@@ -1,7 +1,5 @@
 """Goal: `atoll.testing.Server` serves S3 in any project, lets its peers fail, and leaves nothing behind."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import os

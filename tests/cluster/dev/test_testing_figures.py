@@ -1,7 +1,5 @@
 """Measures `atoll.testing.Server` beside `moto_server`, with the same boto3 client."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

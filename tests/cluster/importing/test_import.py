@@ -1,7 +1,5 @@
 """`atoll import` from moto, an S3 server by another maker, into a real cluster."""
 
-from __future__ import annotations
-
 import json
 import os
 import threading

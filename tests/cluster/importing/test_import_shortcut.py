@@ -1,7 +1,5 @@
 """The gets and puts of an import that bypass boto3."""
 
-from __future__ import annotations
-
 import secrets
 from contextlib import closing
 from io import BytesIO

@@ -1,7 +1,5 @@
 """`atoll import` from real MinIO, Garage, SeaweedFS and Ceph into a cluster, judged by `tests.support.s3.comparison`."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

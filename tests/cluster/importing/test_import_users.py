@@ -1,7 +1,5 @@
 """`atoll import --users` into a real cluster: from a stored export, from small ones, and from a real MinIO."""
 
-from __future__ import annotations
-
 import json
 import re
 import secrets

@@ -1,7 +1,5 @@
 """The eight laws hold across features: the model test of `tests/support/model`."""
 
-from __future__ import annotations
-
 import os
 import time
 

@@ -1,7 +1,5 @@
 """Batches of small files with real peers that die, lack a majority, or are of the last release."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """Buckets that are deleted and created again while clients write into them through other peers."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Compressed buckets on real peers: what clients, quotas, a code, a backup and an export make of them."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

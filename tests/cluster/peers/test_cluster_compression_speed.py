@@ -1,7 +1,5 @@
 """What compression saves and costs with real files, beside a bucket without it (docs/benchmarks.md)."""
 
-from __future__ import annotations
-
 import gzip
 import os
 import time

@@ -3,8 +3,6 @@
 docs/internals/benchmarks.md has the figures.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import resource

@@ -3,8 +3,6 @@
 The tests count the pages of rows that a listing reads, as the peers report them, and record the CPU time as a figure.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

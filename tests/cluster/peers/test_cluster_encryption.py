@@ -1,7 +1,5 @@
 """Encrypted buckets on real peers: what their directories contain, and a peer that lacks the master key."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Real peers free the space of overwritten, deleted and abandoned data, while clients read and peers are killed."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Goal: a large upload succeeds although peers that it goes through are killed."""
 
-from __future__ import annotations
-
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Once its caches are full, a peer keeps nothing for a request, a key or a connection (P8)."""
 
-from __future__ import annotations
-
 import gc
 import json
 import signal

@@ -1,7 +1,5 @@
 """Lifecycle rules on real peers, where a day lasts one second."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -4,8 +4,6 @@ The figures are the resident memory of every peer in MiB, as the kernel counts i
 are 300 MiB under a hundred streams at once and 100 MiB when idle. One long stream must not make it grow.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import threading

@@ -1,7 +1,5 @@
 """A peer with a million small objects starts within seconds, as no step of the start reads all rows."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """What a range costs the disks of real peers, and what happens when its bytes are damaged."""
 
-from __future__ import annotations
-
 import ctypes
 import mmap
 import os

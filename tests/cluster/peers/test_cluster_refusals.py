@@ -1,8 +1,6 @@
 """Starts with wrong options or directories are refused: the last line names the problem, the exit code is not 0, and nothing
 is changed."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import shutil

@@ -1,7 +1,5 @@
 """A client's request id appears in the logs of every peer that worked on the request: three real peers with debug logs."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Shares with people while a peer is dead."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Commands on slow and fast links together, against a real peer. No request is retried, so a cut shows as a failure."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

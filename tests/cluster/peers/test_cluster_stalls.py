@@ -1,7 +1,5 @@
 """Clients that begin an upload to a real peer and then stall."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 from collections.abc import Iterator

@@ -1,8 +1,6 @@
 """Goal: real peers serve clients over TLS, with certificates of the cluster's own authority or with given ones that are
 replaced."""
 
-from __future__ import annotations
-
 import asyncio
 import http.client
 import json

@@ -1,7 +1,5 @@
 """Goal: `atoll top` in a real terminal shows the right state while real peers are killed and drained."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

@@ -1,7 +1,5 @@
 """Uploads in parts to real peers that are killed: the client goes on through other peers, and the object is whole."""
 
-from __future__ import annotations
-
 import json
 import signal
 import threading

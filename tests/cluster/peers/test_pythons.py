@@ -3,8 +3,6 @@
 TOUR_VENV names the environment whose `atoll` is tried; by default it is that of the tests.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Goal: each way in works on a real cluster, and reads through its peer what the others stored through theirs."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import re

@@ -1,7 +1,5 @@
 """A peer whose machine has another address than at the last start: which address it advertises."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from pathlib import Path

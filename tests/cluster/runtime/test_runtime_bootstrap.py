@@ -1,7 +1,5 @@
 """`atoll init` founds a cluster only once, whatever disks are lost afterwards and wherever the command was interrupted."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Goal: a peer starts only if it can store chunks and read them back, or if its disk is what refuses them."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

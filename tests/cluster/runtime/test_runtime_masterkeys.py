@@ -1,7 +1,5 @@
 """Where a peer gets its master keys from, and what it does without them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A supervisor such as systemd is told when a peer is ready, alive and stopping (sd_notify)."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

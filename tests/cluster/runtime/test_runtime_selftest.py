@@ -1,7 +1,5 @@
 """Goal: every start tries what a peer needs of other packages; a package that fails is named, with the remedy."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Chunk files: the threads, descriptors and disk errors around the segments' state machine."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import os

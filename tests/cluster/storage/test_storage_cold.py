@@ -1,7 +1,5 @@
 """Real peers on cold hard disks: a read that waits for the disk stops nobody else, and a busy disk is not a faulty one."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

@@ -5,8 +5,6 @@ watches the system calls: `judge` reads a trace and finds each acknowledgement t
 on was synced.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shutil

@@ -1,7 +1,5 @@
 """A data directory: locked by its running peer, checked at each start, and written atomically."""
 
-from __future__ import annotations
-
 import errno
 import os
 import resource

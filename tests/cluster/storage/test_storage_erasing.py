@@ -1,7 +1,5 @@
 """The database's files keep nothing of deleted small objects."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import re

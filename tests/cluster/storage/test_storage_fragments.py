@@ -1,7 +1,5 @@
 """Real peers with the code 2+1: their fragments outlast kills, lost rows and missing segments, and are counted."""
 
-from __future__ import annotations
-
 import itertools
 import sqlite3
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A frozen file system, as during a snapshot of its volume: writes wait until it thaws, and reads succeed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Completely full disks: deletions still work, and which writes must leave the reserved space alone."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

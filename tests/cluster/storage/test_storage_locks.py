@@ -2,8 +2,6 @@
 descriptor of a file drops all POSIX locks that the process holds on it. So in a peer's process only SQLite may open the
 database or its index."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sqlite3

@@ -1,7 +1,5 @@
 """Real peers: an idle one leaves its disk alone, and a large disk does not delay a start."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -4,8 +4,6 @@ A file system cannot be remounted read-only while files are open for writing, so
 kernel refuses to change them, in the same places.
 """
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """How many pages of a real database a listing, a walk or a commit reads when none is cached."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

@@ -1,7 +1,5 @@
 """The database gives the space of deleted rows back, also on a full disk, and also if Atoll 0.17 created it."""
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The promises about space, with a real peer on ext4, XFS and btrfs: freeing, erasing, full disks, and the table of `du`."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

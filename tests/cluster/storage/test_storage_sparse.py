@@ -1,7 +1,5 @@
 """Sparse segments, as on btrfs and ZFS: any write, sync, seal or removal may find no room."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Iterator

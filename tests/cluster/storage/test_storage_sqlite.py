@@ -1,7 +1,5 @@
 """SQLite behind `RowStore`: group commits, the size of the log, pressure, full disks and fatal errors."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import sqlite3

@@ -1,7 +1,5 @@
 """Segments, rows and the ballast on a file system that behaves as ZFS is documented to, by a shim over the system calls."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import itertools

@@ -1,7 +1,5 @@
 """How many syncs and commits a large put costs real peers."""
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -1,8 +1,6 @@
 """Goal: `atoll bench` counts correctly, spreads its load over all peers, verifies bytes, survives failing peers and deletes
 what it stored."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

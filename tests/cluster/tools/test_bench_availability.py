@@ -5,8 +5,6 @@
 prints the tables of docs/benchmarks.md. `-k` selects stores, and the parts `faults` and `one_key`.
 """
 
-from __future__ import annotations
-
 import signal
 import time
 from collections import Counter, defaultdict

@@ -3,8 +3,6 @@
 Every test checks the bytes that were copied, and adds rows to a table that is printed for each setup.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import http.client

@@ -1,7 +1,5 @@
 """Atoll beside other stores, with each feature, and beside an earlier version (docs/benchmarks.md)."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import time

@@ -1,7 +1,5 @@
 """The set-up that `atoll setup` makes, beside MinIO (docs/benchmarks.md)."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`make test-changed` asks git for the files of a change."""
 
-from __future__ import annotations
-
 import subprocess
 
 from tests.support.changed import changed_files

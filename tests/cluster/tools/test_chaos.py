@@ -1,7 +1,5 @@
 """`atoll chaos`: audits find missing copies, wrong answers are noticed, and a short run ends without problems."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sqlite3

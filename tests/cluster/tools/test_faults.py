@@ -1,7 +1,5 @@
 """Faults that a peer simulates for `atoll dev`: no network, and no free space. Each test runs in its own process."""
 
-from __future__ import annotations
-
 import multiprocessing
 import os
 import socket

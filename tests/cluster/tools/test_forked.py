@@ -1,7 +1,5 @@
 """Copied processes (`tests.support.cluster.forked`) behave like executed ones."""
 
-from __future__ import annotations
-
 import inspect
 import json
 import os

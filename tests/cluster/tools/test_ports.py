@@ -1,7 +1,5 @@
 """Goal: the ports of a test's servers stay its own while the servers are dead."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`atoll top` restores its terminal however it ends, and ends when its terminal is closed."""
 
-from __future__ import annotations
-
 import os
 import pty
 import select

@@ -1,7 +1,5 @@
 """The gate of one simulated peer, with two buckets and some senders."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable

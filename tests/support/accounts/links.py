@@ -1,7 +1,5 @@
 """A bucket with links, on virtual time. Each peer runs the sweep's rules for links and shared folders."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextvars import Context

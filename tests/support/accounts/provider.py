@@ -1,7 +1,5 @@
 """Providers of OpenID Connect on loopback: oidc-provider-mock, and a small one with switches for faults and differences."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

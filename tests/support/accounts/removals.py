@@ -5,8 +5,6 @@ exception is a removal that lifts a Deny or a block, and it says what may be gai
 sees its own changes at once (FRESH-4).
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import random

@@ -1,7 +1,5 @@
 """Three peers on virtual time that store objects, count their usage, and ask each other for it."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Accounts on virtual time: each of the `SimPeers` has its own, and passwords are not really hashed."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from typing import Any

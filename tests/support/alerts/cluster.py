@@ -1,7 +1,5 @@
 """A cluster whose reports a test chooses, with the faults and messages that follow."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any
 

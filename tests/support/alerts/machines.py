@@ -1,7 +1,5 @@
 """Real machines whose alerts wait less, and what their webhook was told."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress

@@ -1,7 +1,5 @@
 """Peers with real polls and alerts, in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """Runs real receivers of alerts, Mailpit and ntfy, on loopback."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Several peers share one store and run on one background thread. Each peer has it
 connections, and `plan` makes its next requests fail in a chosen way. `seen` records every request that arrived, in order.
 """
 
-from __future__ import annotations
-
 import asyncio
 import email.utils
 import json

@@ -1,7 +1,5 @@
 """The stream of events, served from an invented cluster."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import time

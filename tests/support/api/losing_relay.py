@@ -1,7 +1,5 @@
 """A relay in front of a real peer that loses the answer to a write, after the peer has applied it."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

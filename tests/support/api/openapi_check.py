@@ -1,7 +1,5 @@
 """Holds real answers against the description of the API."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

@@ -1,7 +1,5 @@
 """A bucket with versions, for tests of rewinds."""
 
-from __future__ import annotations
-
 import json
 import time
 from typing import Any

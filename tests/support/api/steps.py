@@ -1,7 +1,5 @@
 """Requests that several tests of the API send."""
 
-from __future__ import annotations
-
 import json
 import re
 import secrets

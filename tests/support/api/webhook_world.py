@@ -1,7 +1,5 @@
 """A webhook on loopback that keeps the requests it gets."""
 
-from __future__ import annotations
-
 import json
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer

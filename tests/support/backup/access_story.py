@@ -4,8 +4,6 @@ A `Home` is a tenant with a user and a bucket. It remembers every secret that wa
 a generator: up to its `yield` it gives some access, and afterwards it changes that.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

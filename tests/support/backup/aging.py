@@ -1,7 +1,5 @@
 """Has a real cluster write backups into folders, with one bucket as a first copy leaves it and one that has aged."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

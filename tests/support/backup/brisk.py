@@ -1,8 +1,6 @@
 """Real peers whose backups wait less: `python -m tests.support.backup.brisk ...` is `atoll ...` with the periods of
 BRISK."""
 
-from __future__ import annotations
-
 import runpy
 from dataclasses import replace
 from functools import partial

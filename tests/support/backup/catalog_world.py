@@ -1,7 +1,5 @@
 """A simulated cluster with one of every kind of account and setting, and new clusters to restore it into."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable

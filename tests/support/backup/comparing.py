@@ -1,7 +1,5 @@
 """Runs real comparisons over a `CopierWorld`, without a cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator

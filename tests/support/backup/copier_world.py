@@ -1,7 +1,5 @@
 """A copier between an area in memory and a target, under a clock that the test moves."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Interrupts a restore that runs in the test's own process."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any

@@ -3,8 +3,6 @@
 Clusters are read by boto3 and the public API. Only `Target.stored` uses code of the backup.
 """
 
-from __future__ import annotations
-
 import functools
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """Runs the manual's recipe that gets a file from a backup without Atoll."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

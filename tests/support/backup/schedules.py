@@ -1,7 +1,5 @@
 """Runs a schedule against a simulated cluster whose backup has the periods of a real one."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """An S3 store on loopback that answers as it is told, and so can misbehave."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import AsyncIterator, Awaitable, Callable

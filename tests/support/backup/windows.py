@@ -1,7 +1,5 @@
 """Lets the backup treat every key as one with very many versions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from unittest.mock import patch

@@ -1,7 +1,5 @@
 """An operator who knows only what `atoll status` prints, and a cluster of real peers to try it on."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -3,8 +3,6 @@
 `python -m tests.support.cli.dev_world DATA PORT PEERS` runs one as `atoll dev` would, and prints "ready".
 """
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -5,8 +5,6 @@ forms in which commands show values. Only words that the command's source spells
 word, each title of a column or line must also name a field.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 import json

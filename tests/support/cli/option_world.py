@@ -4,8 +4,6 @@ Requests get one answer that has the fields of all answers. Of commands that wou
 only what they hand over is recorded (HANDED_TO).
 """
 
-from __future__ import annotations
-
 import inspect
 import io
 import json

@@ -1,7 +1,5 @@
 """Runs `atoll` command lines in this process and captures their output."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -6,8 +6,6 @@ Run it with `python -m tests.support.cli.stand_in DIR PORT MODE`. MODE `stubborn
 `good` does none of this. It imports nothing of Atoll, so that it starts fast.
 """
 
-from __future__ import annotations
-
 import fcntl
 import http.server
 import json

@@ -1,7 +1,5 @@
 """Local trees with modes, empty folders and links, as plain data."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Iterator

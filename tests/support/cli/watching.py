@@ -1,7 +1,5 @@
 """Runs a command that watches a cluster."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

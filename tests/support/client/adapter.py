@@ -1,7 +1,5 @@
 """AsyncClient with the methods of the blocking client, so that the same tests can run with both."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from typing import Any

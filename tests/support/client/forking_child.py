@@ -6,8 +6,6 @@ test_client_forks.py.
 The objects are box/0 to box/7, and each contains its number many times. Exits with 0 if every process read the right ones.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

@@ -1,7 +1,5 @@
 """Clients and clocks for tests of the client."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,8 +1,6 @@
 """Real peers whose alerts wait less: `python -m tests.support.cluster.alert_world ...` is `atoll ...` with the times of
 HASTY."""
 
-from __future__ import annotations
-
 import runpy
 from functools import partial
 

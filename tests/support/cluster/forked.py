@@ -17,8 +17,6 @@ socket and a pipe. Peers with other settings of Python (an earlier version, a si
 their own.
 """
 
-from __future__ import annotations
-
 import atexit
 import ctypes
 import gc

@@ -1,7 +1,5 @@
 """Peers whose moves a test can hold between two batches. `python -m` of this module is such a peer."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import runpy

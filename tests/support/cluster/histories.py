@@ -1,7 +1,5 @@
 """Clients that record what they ask and are answered, for `tools.lab.sim.judges.linear`."""
 
-from __future__ import annotations
-
 import random
 import time
 from dataclasses import replace

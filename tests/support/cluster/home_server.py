@@ -4,8 +4,6 @@ A cost is the CPU time of a store's processes until the work that the requests l
 at rest in as many seconds. So a slow client adds nothing.
 """
 
-from __future__ import annotations
-
 import io
 import random
 import secrets

@@ -1,7 +1,5 @@
 """Loads under which peers are killed, and the comparison of their disks."""
 
-from __future__ import annotations
-
 import random
 import sqlite3
 from collections.abc import Sequence

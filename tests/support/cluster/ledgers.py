@@ -1,7 +1,5 @@
 """Clients that make conditional writes and count their results, so that the final data can be compared with the answers."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 

@@ -9,8 +9,6 @@ The machines are called m1, m2, and so on, and their directories lie on one file
 test starts them. They end with the test process, however that ends.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

@@ -1,7 +1,5 @@
 """The resident memory of real peers."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

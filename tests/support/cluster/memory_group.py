@@ -1,7 +1,5 @@
 """A memory cgroup below that of the test, for the servers that it starts."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager

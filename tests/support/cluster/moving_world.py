@@ -1,8 +1,6 @@
 """A cluster whose peers each have their own loopback address, as on separate machines, and can move to others. Host names
 can lead to them."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

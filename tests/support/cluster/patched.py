@@ -1,7 +1,5 @@
 """Real peers with other constants."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

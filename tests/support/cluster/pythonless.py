@@ -1,7 +1,5 @@
 """`alert_world` on a Python that a test can take away: once the program PYTHON_LINK is gone, no module can be imported."""
 
-from __future__ import annotations
-
 import os
 import runpy
 import sys

@@ -1,7 +1,5 @@
 """Idle clusters with some data, each machine in a network namespace, and what they cost."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import Counter

@@ -1,7 +1,5 @@
 """Real clusters whose ring changes while clients write, and the audit afterwards."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager

@@ -1,7 +1,5 @@
 """Times a piece of work with Atoll and with another program, in alternating turns (docs/internals/benchmarks.md)."""
 
-from __future__ import annotations
-
 import os
 import resource
 import shutil

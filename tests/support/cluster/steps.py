@@ -1,7 +1,5 @@
 """Commands and measurements that several tests of real clusters use."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Iterable
 from contextlib import closing

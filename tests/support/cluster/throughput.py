@@ -1,7 +1,5 @@
 """Measures several S3 clusters in turns, per CPU-second of their servers, so that a busy machine slows all alike."""
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import os

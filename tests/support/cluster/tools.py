@@ -1,7 +1,5 @@
 """Tools for tests on real processes: trees of files, generated contents, and a client that writes."""
 
-from __future__ import annotations
-
 import filecmp
 import math
 import os

@@ -3,8 +3,6 @@
 On SIGUSR1 it writes the live bytes by source line to the file that TRACED_TO names. This file plants one leak.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import os

@@ -9,8 +9,6 @@ Peer 0 founds the cluster and the others join. `call` sends a path exactly as gi
 however that ends.
 """
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

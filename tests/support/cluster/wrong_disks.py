@@ -3,8 +3,6 @@
 Folders stand for the disks, so this needs no root. The machine is the first of its cluster, and has `--rows`.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,8 +1,6 @@
 """A real Chromium for tests of the console. Tests wait for text by reading the page repeatedly, as the page's policy forbids
 injected scripts."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import time

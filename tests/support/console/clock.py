@@ -1,7 +1,5 @@
 """A page whose time passes only when the test says so."""
 
-from __future__ import annotations
-
 from datetime import datetime, timedelta
 
 from playwright.sync_api import Page

@@ -1,7 +1,5 @@
 """The scripts that the page needs to show a folder."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 

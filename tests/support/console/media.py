@@ -1,7 +1,5 @@
 """HEIC pictures and videos for tests. Upright, each looks like `photo(width, height, seed=seed)`."""
 
-from __future__ import annotations
-
 import tempfile
 
 import av

@@ -1,7 +1,5 @@
 """Pictures for tests."""
 
-from __future__ import annotations
-
 import io
 import random
 from typing import Any

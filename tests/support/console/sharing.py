@@ -1,7 +1,5 @@
 """What people do in the page when they share files."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

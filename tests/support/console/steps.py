@@ -1,7 +1,5 @@
 """What people do in the page."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from urllib.parse import quote

@@ -3,8 +3,6 @@
 dav.ask("MOVE", "box/a", destination="/dav/box/b", if_match='"etag"').status
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Mapping
 from contextlib import closing

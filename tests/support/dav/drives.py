@@ -1,7 +1,5 @@
 """Fills the drives of an `InsideDav` through the JSON API, and reads them as a file manager does."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 from urllib.parse import quote

@@ -1,7 +1,5 @@
 """The API ports of a cluster on virtual time, without processes or sockets. Ann has the bucket `box`."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 from http.client import HTTPResponse

@@ -1,7 +1,5 @@
 """Apache's mod_dav, wsgidav and `rclone serve webdav`. Each serves an empty folder at /dav/, without a password."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

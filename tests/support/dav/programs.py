@@ -1,7 +1,5 @@
 """rclone, davfs2 and gvfs as WebDAV clients. Each `with` block is a new session, with nothing cached."""
 
-from __future__ import annotations
-
 import os
 import select
 import shutil

@@ -3,8 +3,6 @@
 The thread that enters it is in its network, so published ports are at 127.0.0.1, and nothing outside can be reached.
 """
 
-from __future__ import annotations
-
 import ctypes
 import json
 import os

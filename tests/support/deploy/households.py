@@ -4,8 +4,6 @@ They have their own network, host name, /etc/hosts, /etc/wireguard, units, /usr/
 /etc/hosts. People's clients run in the namespace of their router, which is on the LAN but not on the VPN.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import socket

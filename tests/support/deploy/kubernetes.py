@@ -4,8 +4,6 @@ The stand-in knows what the chart uses: variables, volumes, users, probes and th
 stands in for the headless service. Nothing stands in for other services, Ingress or Prometheus.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import os

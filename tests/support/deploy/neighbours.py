@@ -1,7 +1,5 @@
 """A program whose own folders have the names of Atoll's packages."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Reverse proxies on loopback with the files of deploy/, in which only addresses, ports and paths are replaced."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

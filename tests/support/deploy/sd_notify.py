@@ -1,7 +1,5 @@
 """What systemd would hear of a process (sd_notify)."""
 
-from __future__ import annotations
-
 import socket
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Bare Debian machines for `atoll setup`: containers under a real systemd, with disks that outlive them."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

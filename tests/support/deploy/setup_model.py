@@ -3,8 +3,6 @@
 `SetupSim` is the reference: it knows nothing of setup's rules. `Edges` replaces setup's I/O with changes of a world.
 """
 
-from __future__ import annotations
-
 import hashlib
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 Each machine has a loopback address and a folder for its system. The service runs as the test's user.
 """
 
-from __future__ import annotations
-
 import io
 import os
 import shutil

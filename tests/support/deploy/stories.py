@@ -1,7 +1,5 @@
 """Steps that the stories of setup share, on the machines of `stand_in`."""
 
-from __future__ import annotations
-
 import stat
 
 

@@ -11,8 +11,6 @@ unknown line of the unit is an error, so that no new restriction stays untested.
 of PrivateDevices) is left out.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import os

@@ -1,7 +1,5 @@
 """What can break, and what an operator does before reading status. Each gets the rig, a machine and one of its disks."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

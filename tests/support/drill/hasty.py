@@ -1,8 +1,6 @@
 """`python -m tests.support.drill.hasty ...` is `atoll ...` with short timers, in the network namespace DRILL_NETWORK and
 with the host name DRILL_NAME."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import runpy

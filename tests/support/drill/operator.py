@@ -1,7 +1,5 @@
 """An operator who does exactly what the steps of advice say (ADVICE-1), as far as the hardware allows."""
 
-from __future__ import annotations
-
 import shlex
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Machines under `atoll serve`, each with its own network namespace and disks, with TLS, encryption, a backup and alerts."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

@@ -5,8 +5,6 @@ A number after a fault is that of its disk, counted over all machines; without o
     python -m tests.support.drill.run four-read_only-removes
 """
 
-from __future__ import annotations
-
 import random
 import shutil
 import sys

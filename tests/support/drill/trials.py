@@ -1,7 +1,5 @@
 """Reads status, and tries each of its answers. An answer is wrong if it stays although trials keep contradicting it."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -3,8 +3,6 @@
 Status shows their flag `idle`. Their writes and syncs wait for as long as the file exists that the variable HOLD names.
 """
 
-from __future__ import annotations
-
 import os
 import runpy
 import time

@@ -1,7 +1,5 @@
 """Disks for tests: loop devices, which can be moved, frozen and broken. Without root, the test is skipped."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import struct

@@ -1,7 +1,5 @@
 """Negative controls of real disks: a process that leaves out one kind of sync."""
 
-from __future__ import annotations
-
 import os
 from functools import partialmethod
 from pathlib import Path

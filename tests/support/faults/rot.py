@@ -1,7 +1,5 @@
 """Damages the bytes on real peers' disks."""
 
-from __future__ import annotations
-
 import os
 import re
 import sqlite3

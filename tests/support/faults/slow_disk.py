@@ -4,8 +4,6 @@ A read that the kernel's cache can serve is free. Any other is counted, and wait
 and processes share. It takes one turn of the queue, and one more for each further MiB.
 """
 
-from __future__ import annotations
-
 import mmap
 import os
 import struct

@@ -1,8 +1,6 @@
 """Real peers whose loops fail: `python -m tests.support.faults.stumbling ...` is `atoll ...`, but the first call of
 each of STEPS raises, and the second prints that it has happened."""
 
-from __future__ import annotations
-
 import itertools
 import pkgutil
 import runpy

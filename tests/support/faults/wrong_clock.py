@@ -1,7 +1,5 @@
 """Sets the wall clock of real processes, also while they run, by a preloaded `clock_gettime`."""
 
-from __future__ import annotations
-
 import os
 import struct
 import subprocess

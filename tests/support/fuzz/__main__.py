@@ -1,7 +1,5 @@
 """`python -m tests.support.fuzz TARGET CORPUS [libFuzzer's options]` fuzzes one target."""
 
-from __future__ import annotations
-
 import random
 import re
 import sys

@@ -1,7 +1,5 @@
 """Targets for documents: the reader, the API's bodies, policies, S3's XML."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,7 +1,5 @@
 """Targets for the parts of a request: chunked bodies, signatures, ranges."""
 
-from __future__ import annotations
-
 import io
 import re
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Targets for what disks and backup targets return: records and names."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from blake3 import blake3

@@ -1,7 +1,5 @@
 """A target is a function of bytes that raises if a parser neither refuses them clearly nor gives the right result."""
 
-from __future__ import annotations
-
 import importlib
 import random
 import re

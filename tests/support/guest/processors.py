@@ -3,8 +3,6 @@
 A forked process stays emulated, but an executed one escapes. So `sys.executable` is a script that starts qemu again.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

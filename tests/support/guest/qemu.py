@@ -1,7 +1,5 @@
 """Runs tests as root in the guest. It has this machine's files read-only, a scratch disk, and no network."""
 
-from __future__ import annotations
-
 import compileall
 import os
 import shlex

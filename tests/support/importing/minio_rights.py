@@ -1,7 +1,5 @@
 """A MinIO with users of every kind, and the requests by which their rights are compared with those in Atoll."""
 
-from __future__ import annotations
-
 import json
 import zipfile
 from collections.abc import Iterator, Mapping

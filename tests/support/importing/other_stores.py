@@ -1,7 +1,5 @@
 """MinIO, Garage, SeaweedFS and Ceph, as processes on this machine that call nobody."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

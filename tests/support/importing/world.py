@@ -1,7 +1,5 @@
 """Two S3 ports on virtual time, as the source and the target of `atoll import`."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import closing

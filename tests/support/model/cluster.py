@@ -1,7 +1,5 @@
 """The real side of the model test: peers, their disks and their clock, reached through HTTP and the commands."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import http.client

@@ -1,7 +1,5 @@
 """Cuts a command of this process after its n-th request. The peer carries that request out, and its answer is lost."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager

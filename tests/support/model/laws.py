@@ -1,7 +1,5 @@
 """Compares the cluster with its reference. Each failure begins with the name of the law that it breaks."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 

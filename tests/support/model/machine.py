@@ -1,7 +1,5 @@
 """Draws sequences of steps with Hypothesis, replays them from their text, and shrinks one that breaks a law."""
 
-from __future__ import annotations
-
 import random
 import shlex
 import shutil

@@ -3,8 +3,6 @@
 Users, tenants, groups and buckets have a number beside their name, because a namesake is somebody else.
 """
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import dataclass, field
 from typing import Literal, NamedTuple

@@ -1,7 +1,5 @@
 """One sequence of the model test: a cluster, its reference, and what the steps share."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from copy import deepcopy
 from typing import NamedTuple

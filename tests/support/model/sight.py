@@ -1,7 +1,5 @@
 """The law of sight: each sender and link tries each way in, and the answers are searched for names and contents."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import NamedTuple

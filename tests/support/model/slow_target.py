@@ -1,7 +1,5 @@
 """A backup's folder that is slow for some keys. The test and the peers share a file of rules."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

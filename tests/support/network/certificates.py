@@ -1,7 +1,5 @@
 """Certificates for tests: a certificate authority, and server certificates that it issues."""
 
-from __future__ import annotations
-
 import ipaddress
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta

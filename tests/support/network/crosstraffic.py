@@ -1,7 +1,5 @@
 """Other people's uploads, which keep the queues of an `Internet` full."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterator

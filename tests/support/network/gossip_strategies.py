@@ -1,7 +1,5 @@
 """Random records, messages and claims for the property tests of gossip."""
 
-from __future__ import annotations
-
 from hypothesis import strategies as st
 
 from gossip.codec import SEQUENCE_MAX

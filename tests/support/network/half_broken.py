@@ -1,7 +1,5 @@
 """A network of namespaces whose links can lose packets by direction, protocol and size. Needs root, `ip` and `nft`."""
 
-from __future__ import annotations
-
 from tools.lab.chaos.ailments import run_program
 from tools.lab.chaos.network import Network
 

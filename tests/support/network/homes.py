@@ -1,7 +1,5 @@
 """Real `atoll serve` processes in the homes of an `Internet`. Tests reach each over its LAN."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from pathlib import Path

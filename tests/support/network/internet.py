@@ -6,8 +6,6 @@ The queue is in the router, as at home: on the machine's own device the kernel w
 process, because not every kernel has netem.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import os

@@ -1,7 +1,5 @@
 """Members on real UDP sockets of the loopback interface. Calls replace their TCP exchanges."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Sequence

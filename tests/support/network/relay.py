@@ -4,8 +4,6 @@ Its arguments are the descriptors of the routers' TUN devices. The second byte o
 home. Each line on stdin is a JSON object that replaces some of the settings; the process ends with stdin.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

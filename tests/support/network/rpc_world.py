@@ -1,7 +1,5 @@
 """Small peers on loopback for the tests of `peer/network/rpc`. Closing them must leave nothing behind."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

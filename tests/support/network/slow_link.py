@@ -1,7 +1,5 @@
 """A relay that stands for a slow link: all its connections share one rate in each direction. Needs no privileges."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

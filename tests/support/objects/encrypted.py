@@ -1,7 +1,5 @@
 """A simulated cluster with an encrypted bucket."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from typing import Any
 

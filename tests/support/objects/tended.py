@@ -1,7 +1,5 @@
 """A simulated cluster with objects whose upkeep runs."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

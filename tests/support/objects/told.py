@@ -1,7 +1,5 @@
 """A simulated cluster that records the events of objects."""
 
-from __future__ import annotations
-
 from peer.objects.events import Event, events_space, place_in_row
 from peer.objects.heads import Bucket
 from peer.objects.notifications import CREATED, EXPIRED, REMOVED

@@ -1,7 +1,5 @@
 """An upload in parts on a simulated cluster."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

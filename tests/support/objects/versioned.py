@@ -1,7 +1,5 @@
 """A simulated cluster with a bucket that keeps versions."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from atoll.errors import NotFound

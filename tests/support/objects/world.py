@@ -1,7 +1,5 @@
 """Objects on a simulated cluster."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """`python -m tests.support.power.coverage COMMAND...` runs a command that calls pytest, and reports its coverage."""
 
-from __future__ import annotations
-
 import ast
 import json
 import os

@@ -1,7 +1,5 @@
 """Reads guards.txt, and runs a test without one of the guards that it lists."""
 
-from __future__ import annotations
-
 import ast
 import os
 import re

@@ -3,8 +3,6 @@
 It reads the results of `make coverage`. With numbers, it runs only those mutants.
 """
 
-from __future__ import annotations
-
 import ast
 import os
 import random

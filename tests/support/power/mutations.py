@@ -1,7 +1,5 @@
 """The small faults that can be put into the functions of a module."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Iterator
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Compiles the product with a probe at the start of each block, and after each compound statement."""
 
-from __future__ import annotations
-
 import ast
 import sys
 import threading
@@ -100,10 +98,10 @@ def add_probes(path: str, tree: ast.Module, probes: list[Probe]) -> None:
 
 
 def _preamble(body: list[ast.stmt]) -> int:
-    """How many statements at the start are a docstring, `...` or an import from the future."""
+    """How many statements at the start are a docstring or `...`."""
     for index, statement in enumerate(body):
         match statement:
-            case ast.Expr(ast.Constant()) | ast.ImportFrom("__future__"):
+            case ast.Expr(ast.Constant()):
                 continue
         return index
     return len(body)

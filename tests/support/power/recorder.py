@@ -1,7 +1,5 @@
 """A plugin of pytest that appends each test's time and probes to a file of its worker."""
 
-from __future__ import annotations
-
 import os
 import time
 import zlib

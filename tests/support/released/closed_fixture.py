@@ -1,7 +1,5 @@
 """Makes tests/data/level-14.tar.xz: one disk with the bucket "home", whose restore has stopped."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

@@ -7,8 +7,6 @@ compresses: LOGS has an object of each of the kinds 5 and 6. It is a website who
 STANDARD_IA, and whose "old" redirects. Once the level is released, the fixture must stay as it is.
 """
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 from typing import Any

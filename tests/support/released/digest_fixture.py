@@ -1,7 +1,5 @@
 """Makes tests/data/level-16.tar.xz: one disk whose key "kept/busy" was put so often that its history has a digest."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

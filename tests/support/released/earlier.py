@@ -1,7 +1,5 @@
 """Peers of the last release, with code from the history of this clone."""
 
-from __future__ import annotations
-
 import io
 import re
 import shutil

@@ -1,7 +1,5 @@
 """What the fixtures hold that earlier versions have made and that cannot be made again (docs/internals/formats.md)."""
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Iterator
 from contextlib import closing, contextmanager

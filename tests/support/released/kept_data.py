@@ -3,8 +3,6 @@
 The peer founded a cluster, ran with a second peer, took over all data when that one was removed, and was stopped.
 """
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

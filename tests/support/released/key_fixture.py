@@ -7,8 +7,6 @@ key, and the peer was killed before it had sealed them with the third. APPLIED w
 is released, the fixture must stay as it is.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 from concurrent.futures import ThreadPoolExecutor

@@ -6,8 +6,6 @@ It has the three disks of a machine with the code 2+1, without their ballast. OB
 one more was put and deleted. Once the level is released, the fixture must stay as it is.
 """
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

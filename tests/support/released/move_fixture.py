@@ -1,7 +1,5 @@
 """Makes tests/data/level-13.tar.xz: one disk that was stopped while it moved `a/` to `b/`, where one name is taken."""
 
-from __future__ import annotations
-
 import json
 import tempfile
 from pathlib import Path

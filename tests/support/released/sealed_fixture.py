@@ -6,8 +6,6 @@ It is one disk, without its ballast, whose cluster key, root secret and mail ser
 the fixture must stay as it is.
 """
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

@@ -6,8 +6,6 @@
 disk has left it, and "newer" after the disk had gone on. Once the level is released, the fixture must stay as it is.
 """
 
-from __future__ import annotations
-
 import shutil
 import tarfile
 import tempfile

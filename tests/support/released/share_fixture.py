@@ -7,8 +7,6 @@ It is one disk, without its ballast, with a sample of the used space. In the buc
 has a key of its name, with SECRET. Once the level is released, the fixture must stay as it is.
 """
 
-from __future__ import annotations
-
 import sqlite3
 import tempfile
 from contextlib import closing

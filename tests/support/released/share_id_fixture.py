@@ -1,8 +1,6 @@
 """Makes tests/data/level-17.tar.xz: one disk with links to "kept/a" and to "kept/d/", whose marker sharing has stored, and
 a link to a deleted "kept/b" whose name another file has taken."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

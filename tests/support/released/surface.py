@@ -7,8 +7,6 @@ stay true. Others list the most that a caller may have to provide or expect, suc
 and may only shrink. A version is compatible if it keeps the first ones and does not extend the second.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import importlib
 import inspect

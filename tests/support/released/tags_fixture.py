@@ -1,7 +1,5 @@
 """Makes tests/data/level-15.tar.xz: three disks with the code 2+1, and OBJECTS in the encrypted bucket "kept"."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

@@ -4,8 +4,6 @@
 that every extent is named or released, and that no row ever named unsynced bytes (CHUNK-1).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

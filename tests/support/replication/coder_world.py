@@ -1,7 +1,5 @@
 """Whole simulated peers without random faults, for scenarios in which their coders change the form of chunks."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator

@@ -1,7 +1,5 @@
 """A simulated cluster that collects garbage."""
 
-from __future__ import annotations
-
 from peer.base.jobs.workers import Workers
 from peer.replication import messages
 from peer.replication.garbage.attempt_state import AttemptStates, Naming

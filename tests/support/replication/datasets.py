@@ -1,7 +1,5 @@
 """The chunks with which healing is tested."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from peer.base.jobs.workers import Workers

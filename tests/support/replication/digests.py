@@ -1,7 +1,5 @@
 """Builds a digest one slice at a time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from types import SimpleNamespace

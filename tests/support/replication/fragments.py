@@ -1,7 +1,5 @@
 """Chunk stores on virtual time whose ring has a code. No worker runs, so what is stored is what puts and gets did."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """A simulated cluster that removes dead members."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 
 from peer.base.jobs.workers import Workers

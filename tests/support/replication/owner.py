@@ -1,7 +1,5 @@
 """One owner of registers on a simulated disk, to which the tests send messages directly."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable, Coroutine

@@ -1,7 +1,5 @@
 """A pool of buffers that exposes a use after the release."""
 
-from __future__ import annotations
-
 from peer.base.buffers import Buffer, BufferPool
 
 

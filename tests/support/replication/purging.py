@@ -1,7 +1,5 @@
 """A simulated cluster that purges tombstones."""
 
-from __future__ import annotations
-
 from peer.base.jobs.workers import Workers
 from peer.replication import messages
 from peer.replication.garbage.purge import Purge

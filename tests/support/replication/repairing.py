@@ -1,7 +1,5 @@
 """A simulated cluster with a code and all workers, for directed tests of repair and garbage."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any

@@ -1,7 +1,5 @@
 """Runs a seed in separate processes, to find results that depend on hashes, addresses or the order of sets."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """An upload of one chunk that stays open for as long as a test likes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

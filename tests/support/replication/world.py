@@ -5,8 +5,6 @@ what every owner stored. `simulate` runs a scenario with a `SimPeers` of peers t
 `replication_owner` has a single acceptor, and `replication_chunks` adds chunk stores.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence

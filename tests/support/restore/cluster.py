@@ -1,7 +1,5 @@
 """A cluster in memory. It answers the steps of a restore as `peer.objects.versions.from_backup` does."""
 
-from __future__ import annotations
-
 import io
 import json
 from dataclasses import dataclass, field, replace

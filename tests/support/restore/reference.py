@@ -1,7 +1,5 @@
 """What a restore owes its user. It knows only what users saw in their bucket, and when: no target and no code of Atoll."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 BUCKET = "docs"

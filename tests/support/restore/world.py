@@ -1,7 +1,5 @@
 """A cluster in memory with its targets and clocks. Users act on it, and commands run against it."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import random

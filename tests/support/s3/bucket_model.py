@@ -1,7 +1,5 @@
 """A bucket that is changed through S3 and remembers what it must hold, to compare every kind of listing and read."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """S3 requests without a server: as common clients send them, and as handlers get them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Mapping

@@ -1,7 +1,5 @@
 """Reads all that S3 shows of a bucket, to compare two stores. It shares no code with `atoll import`, nor uses boto3."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

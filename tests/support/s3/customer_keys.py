@@ -1,7 +1,5 @@
 """Objects that an S3 client stores under a key of its own (SSE-C)."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Mapping, Sequence
 from hashlib import md5

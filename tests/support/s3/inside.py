@@ -5,8 +5,6 @@ process, a socket or real waiting.
         answer = port.ask("PUT", "/box/key", body=b"bytes")       # signed, sent, answered
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import hmac

@@ -4,8 +4,6 @@
 DRIVER is "s3" or "minio". Endpoint and keys come from the environment, as `atoll env` prints them.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

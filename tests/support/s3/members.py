@@ -3,8 +3,6 @@
 `s3_tour` shows on a live peer that all others are served, and that each exception is treated as its row says.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import Any, NamedTuple
 

@@ -4,8 +4,6 @@ router of the S3 port, and that of the members which are not served (`s3_members
 The names come from botocore's description of S3.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from peer.gateway.s3.routes import BUCKET, OBJECT, SERVICE

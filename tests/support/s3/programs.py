@@ -1,7 +1,5 @@
 """Common S3 command-line clients with their default settings. Each gets the address of one peer."""
 
-from __future__ import annotations
-
 import filecmp
 import itertools
 import os

@@ -4,8 +4,6 @@
 The clients take endpoint and keys from the environment, as `atoll env` prints them.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -3,8 +3,6 @@
 The peer must encrypt new buckets, and have the target TARGET for notifications.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """S3 clients that never retry, and that record how long each request took and how it failed. They work with any store."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import threading

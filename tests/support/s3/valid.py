@@ -1,7 +1,5 @@
 """A valid request for each operation of the S3 port, and a port on which all of them find what they need."""
 
-from __future__ import annotations
-
 import base64
 import hmac
 import json

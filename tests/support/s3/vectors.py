@@ -1,7 +1,5 @@
 """The example signatures in the AWS documentation of S3, with their keys."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import NamedTuple
 

@@ -6,8 +6,6 @@ served if
 - a request that differs in this member alone is refused, or is a read and gets another answer.
 """
 
-from __future__ import annotations
-
 import base64
 import copy
 from collections.abc import Iterator, Mapping

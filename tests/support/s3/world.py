@@ -1,7 +1,5 @@
 """Clients of S3 for the clusters of `cluster_world`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import boto3

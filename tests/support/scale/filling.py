@@ -4,8 +4,6 @@ A tenth of the objects are inline, and the others have one chunk or three: 1.5 c
 Nearly all chunks are tiny, so that millions fit; one object in 2,000 is large enough to be erasure-coded.
 """
 
-from __future__ import annotations
-
 import random
 import sqlite3
 from collections import defaultdict

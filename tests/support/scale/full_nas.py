@@ -4,8 +4,6 @@
 bucket SAMPLE, for operations that would take hours with all. The garbage walk is paused, so that it is measured alone.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import time

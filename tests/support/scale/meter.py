@@ -4,8 +4,6 @@ A fixed limit of their cgroup would not do: at these sizes the processes' own me
 So the limit is lowered for a moment whenever the cache has grown too large.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress

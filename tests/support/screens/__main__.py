@@ -6,8 +6,6 @@ light and dark. For the last screens it kills a peer. DIR/index.html shows all p
 violation or a screen cannot be reached.
 """
 
-from __future__ import annotations
-
 import html
 import os
 import signal

@@ -1,7 +1,5 @@
 """Users, drives and files that look real, stored through the public HTTP API."""
 
-from __future__ import annotations
-
 import json
 import struct
 import zlib

@@ -5,8 +5,6 @@ The command runs `atoll dev` with five peers, lets clients read and write for a 
 picture is a PNG of what an operator's browser shows.
 """
 
-from __future__ import annotations
-
 import os
 import tempfile
 import time

@@ -1,7 +1,5 @@
 """`python -m tests.support.screens.manual DIR`: save the pictures for docs/page.md in DIR, as `page-SCENE.png`."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The documents of the drive `papers`, whose files are locked."""
 
-from __future__ import annotations
-
 from typing import Final
 
 PLAN: Final = """\

@@ -1,8 +1,6 @@
 """`python -m tests.support.screens.racks DATA PEERS PORT`: `atoll dev` with peers that claim to be small machines, each
 in its own rack."""
 
-from __future__ import annotations
-
 import sys
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The list of the console's screens. To add one, add a line to SCENES."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Opens the screens of `scenes.py` in a browser."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from collections.abc import Iterable, Iterator

@@ -1,7 +1,5 @@
 """What a cluster reports while two disks join three, on machines so busy that no peer has caught up."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from random import Random
 from typing import Any

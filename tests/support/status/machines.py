@@ -1,7 +1,5 @@
 """A cluster of machines under `atoll serve` as its first peer sees it: a real ring and `ClusterView`, without a network."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from functools import cache

@@ -3,8 +3,6 @@
 `python -m tests.support.status.ring_changes` records it anew.
 """
 
-from __future__ import annotations
-
 import json
 import lzma
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Epochs from which views of the ring are made."""
 
-from __future__ import annotations
-
 from base64 import b64decode
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Completes hand-written answers of the API with the judgements that a peer adds."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

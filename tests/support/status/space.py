@@ -1,7 +1,5 @@
 """Steps for the tests of the table of space, with real peers."""
 
-from __future__ import annotations
-
 import os
 import random
 from collections.abc import Callable

@@ -7,8 +7,6 @@ With COUNT 0 it runs until it is killed. The options `--no-row-sync`, `--no-data
 one safeguard each, for negative controls.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

@@ -5,8 +5,6 @@ with the same lists, `ROWS_CONTRACT` and `CHUNKS_CONTRACT`. Each entry is a func
 docstring states the guarantee. A bench adapts one implementation (see the two Protocols).
 """
 
-from __future__ import annotations
-
 import itertools
 import os
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """A machine whose disks exist only in memory, for `disks.make_plan`. It imitates the supervisor and its jobs."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Collection
 from dataclasses import dataclass, field, replace

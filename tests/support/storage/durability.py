@@ -4,8 +4,6 @@ It promises as little as POSIX does: each change of a name or a content may be l
 folder or its file is synced. A rename is atomic, and counts for the folder of its new name.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import stat

@@ -1,7 +1,5 @@
 """Makes a stopped peer's disk large without puts: its rows are written directly, and its segments are empty files."""
 
-from __future__ import annotations
-
 import sqlite3
 from contextlib import closing
 from pathlib import Path

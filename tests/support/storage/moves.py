@@ -1,7 +1,5 @@
 """Interrupts a move of a database before each of its steps."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable

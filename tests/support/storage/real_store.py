@@ -1,7 +1,5 @@
 """One peer's chunk store and bulk service on a real disk, without a network."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """Real file systems on modelled hard disks (`spindle.c`), which count their work, spin down, and can lose their power."""
 
-from __future__ import annotations
-
 import math
 import os
 import subprocess

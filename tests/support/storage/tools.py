@@ -1,7 +1,5 @@
 """Tools for tests of storage: wait for a commit or for housekeeping, and limit the disk space."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import sqlite3

@@ -1,7 +1,5 @@
 """Canned answers of the API, and a way to run the terminal UI without a network and with a clock that stands still."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from datetime import UTC, datetime, timedelta

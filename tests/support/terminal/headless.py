@@ -1,7 +1,5 @@
 """Runs a headless Textual app without its waits for the next frame, and without painting frames that nobody looks at."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import selectors

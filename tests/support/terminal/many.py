@@ -5,8 +5,6 @@ Every second has all kinds of events that a peer of such a cluster sends. Some p
 not agree about them, and the ring is changing.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import random

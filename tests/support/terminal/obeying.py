@@ -1,7 +1,5 @@
 """A fake cluster that carries out the commands of the terminal UI."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import Any

@@ -5,8 +5,6 @@ The tests of the screens use these events, which have the order and pauses of re
 as they have most of the bytes. All recordings take a few minutes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sys

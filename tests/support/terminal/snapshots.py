@@ -5,8 +5,6 @@ Texts and their rows are always compared. Colours and shapes depend on the versi
 They are compared only if that version is installed.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A program on a real terminal: tmux runs it, tests press keys and read the screen."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The three ways to ask a `Backoff` for its pauses agree."""
 
-from __future__ import annotations
-
 from itertools import islice
 
 from atoll.base.backoff import Backoff

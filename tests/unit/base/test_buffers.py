@@ -1,8 +1,6 @@
 """Buffers are page-aligned, pools are bounded and serve requests in order, and no buffer is lost when a waiting request
 ends."""
 
-from __future__ import annotations
-
 import asyncio
 import ctypes
 import threading

@@ -1,7 +1,5 @@
 """Goal (BUF-1): no exception keeps a buffer. One is raised in turn in each line that runs while a buffer is lent."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

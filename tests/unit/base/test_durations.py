@@ -1,7 +1,5 @@
 """Durations are counted in the right class of a histogram, as Prometheus defines it."""
 
-from __future__ import annotations
-
 from peer.base.durations import DISK_S, LAG_S, REQUEST_S, Durations
 from peer.gateway.api.context import OPERATIONS
 from peer.gateway.http.accounting import GONE, Requests

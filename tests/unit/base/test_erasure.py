@@ -1,7 +1,5 @@
 """The code of fragments: the formula, both versions of it, and the choice between them."""
 
-from __future__ import annotations
-
 import itertools
 import mmap
 import platform

@@ -1,7 +1,5 @@
 """Goal: the rule for ETags never changes, and an ETag computed in pieces equals that of the whole."""
 
-from __future__ import annotations
-
 import pytest
 from blake3 import blake3
 from hypothesis import given, settings

@@ -1,8 +1,6 @@
 """Unexpected errors of the software: one traceback for each place in the code, then counts. The verdict reports them for
 some minutes."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 

@@ -1,7 +1,5 @@
 """The format of logs: JSON for programs, text for people, and the request that a line is about."""
 
-from __future__ import annotations
-
 import io
 import json
 import logging

@@ -1,7 +1,5 @@
 """The machine's memory, as cgroups limit it, and its peers' shares."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

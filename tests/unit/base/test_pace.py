@@ -1,7 +1,5 @@
 """No estimate of the time left is given until the rate is known."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

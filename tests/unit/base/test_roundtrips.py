@@ -1,7 +1,5 @@
 """The round trip of the idle line, from samples that may include queues."""
 
-from __future__ import annotations
-
 import json
 
 from peer.base.roundtrips import SAMPLES, RoundTrips

@@ -1,7 +1,5 @@
 """Goal: a listing of another store goes on where its page has ended, whatever markers the store gives."""
 
-from __future__ import annotations
-
 from urllib.parse import quote
 from xml.etree.ElementTree import Element, fromstring
 

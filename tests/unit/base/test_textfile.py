@@ -1,7 +1,5 @@
 """Goal: files that people write are read as editors and other systems save them, or refused with the remedy."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

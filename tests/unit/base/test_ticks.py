@@ -1,7 +1,5 @@
 """Periodic work shares its wake-ups, and is never later for it."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

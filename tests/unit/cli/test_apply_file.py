@@ -1,7 +1,5 @@
 """The file of `atoll apply` is checked whole without a cluster, and a mistake is named with its place."""
 
-from __future__ import annotations
-
 import json
 import pickle
 from pathlib import Path

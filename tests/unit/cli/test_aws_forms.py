@@ -1,7 +1,5 @@
 """Goal: lifecycle and CORS rules in the JSON of `aws s3api` mean the same as their XML, or are refused."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

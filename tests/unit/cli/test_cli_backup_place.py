@@ -1,7 +1,5 @@
 """Which machine `atoll backup add --to FOLDER` means."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

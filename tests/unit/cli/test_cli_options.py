@@ -4,8 +4,6 @@ Method: run a line with and without the option, and compare everything that `Opt
 LINES, a new option with a value needs one in VALUES.
 """
 
-from __future__ import annotations
-
 import inspect
 import itertools
 import re

@@ -1,7 +1,5 @@
 """The kit's text, and what setup decides. tests/cluster/deploy/test_setup_stories.py carries plans out."""
 
-from __future__ import annotations
-
 import json
 import textwrap
 import tomllib

@@ -1,7 +1,5 @@
 """What setup reads from ufw and firewalld, and the commands that it prints."""
 
-from __future__ import annotations
-
 from ipaddress import ip_network
 from pathlib import Path
 

@@ -6,8 +6,6 @@ repeatable   A run that is killed and repeated ends where an uninterrupted one d
 placed       A machine keeps the address and the zone that it was last given, and each folder's backup keeps its writer.
 """
 
-from __future__ import annotations
-
 import time
 from copy import deepcopy
 from typing import NamedTuple

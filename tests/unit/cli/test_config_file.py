@@ -1,8 +1,6 @@
 """Goal: no setting is ignored or misread silently. A key in the settings file has the result of the same option on the
 command line, or is refused with its cause."""
 
-from __future__ import annotations
-
 import copy
 import re
 import threading

@@ -1,7 +1,5 @@
 """Under sudo, `atoll env` names a CA file that the user can read."""
 
-from __future__ import annotations
-
 import os
 import stat
 

@@ -1,7 +1,5 @@
 """Goal: a tree that keeps its last folder open still writes only where the path leads now."""
 
-from __future__ import annotations
-
 import io
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Goal: times are understood as people mean them, or refused with the forms that are known."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Policy files as people save them, and policies in the file of `atoll apply`."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from urllib.parse import quote

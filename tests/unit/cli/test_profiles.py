@@ -1,7 +1,5 @@
 """Profiles: a broken one is never written, and one in the file does not affect the others."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """`atoll serve` expands the braces that no shell has expanded."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

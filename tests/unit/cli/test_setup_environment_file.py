@@ -1,7 +1,5 @@
 """Setup reads the service's environment file as systemd does, and refuses the lines that would not reach the service."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Which times, secrets and CORS origins get a warning, and that all readers of master keys agree."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Every command that reads a user's file names the usual mistakes in the same words. None of them connects."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

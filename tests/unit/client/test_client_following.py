@@ -1,7 +1,5 @@
 """Goal: a client that follows events moves to the next peer when one falls silent, and says which peer they come from."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """The media type of a file's name."""
 
-from __future__ import annotations
-
 import mimetypes
 import threading
 from concurrent.futures import ThreadPoolExecutor

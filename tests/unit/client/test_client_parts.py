@@ -1,7 +1,5 @@
 """Goal: files, bytes and streams are cut into the same parts, and the ETag of the whole follows from those of the parts."""
 
-from __future__ import annotations
-
 from hashlib import md5
 from pathlib import Path
 

@@ -1,8 +1,6 @@
 """Goal: the client's decisions are right, tested without a network: which peer to ask, when to repeat, and what an answer
 means."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import inspect

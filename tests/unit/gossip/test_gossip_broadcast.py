@@ -1,7 +1,5 @@
 """The queue of news to gossip: bounded, newest first, and each piece is sent a limited number of times."""
 
-from __future__ import annotations
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """The encoding of datagrams and exchanges: it loses nothing, and invalid bytes raise only the documented errors."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 from hypothesis import given, settings

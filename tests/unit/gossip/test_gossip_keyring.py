@@ -1,7 +1,5 @@
 """Sealed datagrams: only members of the same cluster can write and read them."""
 
-from __future__ import annotations
-
 import itertools
 import random
 

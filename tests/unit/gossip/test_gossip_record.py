@@ -1,7 +1,5 @@
 """Records, in which members describe themselves, and their encoding."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 from hypothesis import given, settings

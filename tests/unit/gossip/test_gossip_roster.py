@@ -1,7 +1,5 @@
 """Drawing members at random: each one once per round, also while members join and leave."""
 
-from __future__ import annotations
-
 import random
 
 from hypothesis import given, settings

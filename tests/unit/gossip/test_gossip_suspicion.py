@@ -1,7 +1,5 @@
 """How long a suspected member has to refute a suspicion, and how a member rates its own health."""
 
-from __future__ import annotations
-
 import pytest
 
 from gossip.awareness import Awareness

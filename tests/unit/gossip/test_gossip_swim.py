@@ -1,7 +1,5 @@
 """The gossip state machine of one member: the datagrams that it gets, what it sends, and what it believes."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 from itertools import permutations

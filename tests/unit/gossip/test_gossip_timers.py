@@ -1,7 +1,5 @@
 """Timers that do not count pauses of the process. A slow event loop only delays them."""
 
-from __future__ import annotations
-
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

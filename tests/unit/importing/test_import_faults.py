@@ -1,7 +1,5 @@
 """`atoll import` between two S3 ports on virtual time: whole stores, and failures during an import."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Reading and translating an export of MinIO."""
 
-from __future__ import annotations
-
 import json
 import zipfile
 from datetime import UTC, datetime

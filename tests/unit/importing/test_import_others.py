@@ -1,7 +1,5 @@
 """`atoll import` from stores that answer as Ceph, AWS, R2 and Google do, on virtual time."""
 
-from __future__ import annotations
-
 import gzip
 from typing import Any
 

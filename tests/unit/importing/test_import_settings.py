@@ -1,7 +1,5 @@
 """What `atoll import` does with a bucket's settings: never more access than at the source, and no difference unsaid."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import closing

@@ -1,7 +1,5 @@
 """What `atoll import` does with the versions of a key, and with all that they carry."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Goal (P9): operations of several steps succeed on a busy key, and while settings or the ring change."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import asynccontextmanager
 

@@ -1,7 +1,5 @@
 """Compressed buckets on simulated peers: what clients read, what the disks hold, and what garbage collection leaves."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import tracemalloc

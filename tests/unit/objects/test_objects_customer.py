@@ -1,7 +1,5 @@
 """Objects under a key of the client (SSE-C), on simulated peers."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Coroutine
 from typing import Any

@@ -1,7 +1,5 @@
 """When a version counts as lost (DAMAGE-1 to DAMAGE-3), on simulated peers."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable
 from typing import Any
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """The dates of new versions on three machines whose clocks jump (CLOCK-6 to CLOCK-8)."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Many deletions in one call: each key has its own result, and the call ends early if a majority of owners is missing."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Encrypted buckets on simulated peers: what clients read, what the disks hold, and what a change of keys does."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from typing import Any

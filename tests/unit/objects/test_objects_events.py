@@ -1,8 +1,6 @@
 """Events of a bucket's objects: each acknowledged change has one, a change that did not happen has none, and a key's events
 are in the order of its changes."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

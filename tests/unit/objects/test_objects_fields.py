@@ -1,7 +1,5 @@
 """The optional fields of a head: their stored bytes, and what copies, backups and exports do with each."""
 
-from __future__ import annotations
-
 import io
 from typing import Any
 from unittest.mock import MagicMock

@@ -1,7 +1,5 @@
 """Records of objects and buckets: they decode to what was encoded, and records of earlier versions stay readable."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import msgpack

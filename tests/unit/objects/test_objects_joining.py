@@ -1,7 +1,5 @@
 """Writes through a peer whose join is aborted and repeated. In between, the others may collect the chunks of its writes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The reader of a key's rows."""
 
-from __future__ import annotations
-
 from typing import get_args
 
 import pytest

@@ -1,7 +1,5 @@
 """Which chunk holds which bytes of an object, for each kind of head."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """What multipart uploads leave on the disks: the chunks and references of objects and open uploads, and nothing else."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any

@@ -1,7 +1,5 @@
 """Lifecycle rules: which ones are refused with which message, and which versions expire when."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Locked versions: no gateway removes them, whatever else happens at the same time."""
 
-from __future__ import annotations
-
 import asyncio
 from datetime import UTC, datetime, timedelta
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """A move that a client repeats, because the first attempt copied the object and then died."""
 
-from __future__ import annotations
-
 import pytest
 
 from atoll.errors import Invalid, NotFound

@@ -1,8 +1,6 @@
 """Multipart uploads on simulated peers: each upload makes one object, whichever peers complete it, and leaves nothing
 else."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Awaitable, Callable, Coroutine

@@ -1,7 +1,5 @@
 """Goal: names of buckets and keys are accepted exactly if S3's rules allow them."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

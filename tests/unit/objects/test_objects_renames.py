@@ -1,8 +1,6 @@
 """Renames on virtual time. A rename is stopped after each of its changes of a register; its peer dies there, or other
 clients come between."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """What versions record about those before them (PAST-2), with any of them removed."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Rights in buckets: a change is in force on all gateways once it is answered, and concurrent changes are all kept."""
 
-from __future__ import annotations
-
 from atoll.errors import Unavailable
 from peer.objects.buckets import BucketChanged, rights_id
 from peer.objects.callers import JUDGED, Judged

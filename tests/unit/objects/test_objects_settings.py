@@ -1,7 +1,5 @@
 """Settings of buckets: every gateway reads the latest value, and they are deleted with their bucket."""
 
-from __future__ import annotations
-
 from atoll.errors import Invalid, NotFound
 from peer.objects.settings import MAX_BYTES
 from tests.support.objects.world import objects_of

@@ -1,7 +1,5 @@
 """The second page and the full cache, where no simulated run reaches them (`tools.lab.sim.limits`)."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 
 import pytest

@@ -1,7 +1,5 @@
 """Object operations over registers and chunks, on virtual time, with messages that are lost at chosen moments."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import nullcontext
 

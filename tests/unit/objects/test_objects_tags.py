@@ -1,7 +1,5 @@
 """Chunks that are encrypted in blocks (CRYPT-3)."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from unittest.mock import Mock

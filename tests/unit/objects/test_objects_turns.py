@@ -1,7 +1,5 @@
 """Uploads take turns by user, wait while others are served, and leave buffers to reads."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable

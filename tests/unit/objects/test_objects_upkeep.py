@@ -1,7 +1,5 @@
 """Upkeep: the worker that carries out lifecycle rules and finishes what crashed gateways left undone."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """Request bodies on their way into chunks: every buffer is released, whatever fails or is cancelled."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Listings of a bucket that keeps versions, compared with a simple model, in pages of any size."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass, field
 

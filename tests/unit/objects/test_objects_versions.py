@@ -1,7 +1,5 @@
 """Versions of objects: stored, read, listed, removed and restored, with concurrent coordinators."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from itertools import permutations

@@ -1,7 +1,5 @@
 """Goal (CONFIRM-3): each way to store several chunks confirms them before it returns, and one chunk needs no CONFIRM."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

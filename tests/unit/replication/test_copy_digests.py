@@ -1,7 +1,5 @@
 """The digests by which owners compare their rows."""
 
-from __future__ import annotations
-
 import asyncio
 
 from peer.replication.keys import partition_in

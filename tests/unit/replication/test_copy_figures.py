@@ -4,8 +4,6 @@ The databases and messages are real. Only the network is left out, and packed me
 tests/unit/replication/test_copy_figures.py` prints the figures, also for a million rows.
 """
 
-from __future__ import annotations
-
 import asyncio
 import sqlite3
 import time

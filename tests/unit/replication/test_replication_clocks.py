@@ -1,7 +1,5 @@
 """The two times (CLOCK-1 to CLOCK-7): the rules by themselves, then between simulated peers."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 

@@ -1,8 +1,6 @@
 """Peers that report that they are slow or cannot write: others ask them last, and their votes still count where they can
 give them."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from itertools import combinations, product

@@ -1,8 +1,6 @@
 """Deciding the next ring: Paxos among the voters, and the fences that keep rows out of a ring that is being changed in one
 step (EPOCH-1 and EPOCH-2 of epochs.py)."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from functools import partial

@@ -1,8 +1,6 @@
 """Full disks (`FullDisks`): which writes are refused for want of room, and that a refusal leaves the stored values as they
 are."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 

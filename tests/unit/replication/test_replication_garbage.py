@@ -1,7 +1,5 @@
 """Garbage collection removes garbage and nothing else: each race as a fixed schedule."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import ExitStack
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Background work grows with what has changed, not with what is stored; and garbage that nobody reports still goes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

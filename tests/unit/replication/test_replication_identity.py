@@ -1,8 +1,6 @@
 """Which peers may vote: a start that a majority has recorded, and never one on an old copy of a disk (ID-1 to ID-7 of
 identity.py)."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """Raising the ring's format level: databases and connections at each step (EPOCH-6 and EPOCH-7)."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 

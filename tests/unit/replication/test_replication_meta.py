@@ -1,7 +1,5 @@
 """A peer's memory of itself: every kind of row is checked, none is lost or taken for another (META-1, META-2)."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The operator's override: the survivors of a lost majority merge their data before any of them answers."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Goal (P2): if all peers lose power right after an acknowledgement, every acknowledged write is still there."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Purging tombstones: only when no older value can come back (FLOOR-1 to FLOOR-5 of `floors`, PURGE-1 of `purge`)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import nullcontext

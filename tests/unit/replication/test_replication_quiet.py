@@ -1,7 +1,5 @@
 """Idle peers neither write nor read rows of objects and chunks (WORK-5), and still do all that becomes due."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """The ring raises its own format level: to the floor at once, and to the newest after a probation (RAISE-1, RAISE-2)."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

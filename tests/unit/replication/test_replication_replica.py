@@ -1,8 +1,6 @@
 """Messages between replicas: each counts in one epoch only, votes need a confirmed identity, and only owners answer (EPOCH-3
 of epochs.py, MSG-1 to MSG-3 of node.py)."""
 
-from __future__ import annotations
-
 import asyncio
 
 from atoll.errors import Unavailable

@@ -1,7 +1,5 @@
 """The records of replies are on the wire what version 0.17.0 sends and reads."""
 
-from __future__ import annotations
-
 import copy
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Silent owners: a request fails within 5 s, but not while a slow owner still makes progress."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable
 

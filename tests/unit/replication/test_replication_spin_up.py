@@ -1,7 +1,5 @@
 """Requests wait once for disks that spin up (SPIN-1 to SPIN-4). On virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The garbage walk asks for heads in their order, skips nothing, and copes with slow disks and many deletions."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Sequence

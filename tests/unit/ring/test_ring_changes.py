@@ -1,7 +1,5 @@
 """Goal: several members join, are replaced, drain and leave in one change, which keeps the rules of the ring."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 from itertools import pairwise

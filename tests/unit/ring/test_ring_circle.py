@@ -1,7 +1,5 @@
 """Goal: a walk over the token circle meets all members in a fixed order, which a new member hardly changes."""
 
-from __future__ import annotations
-
 import dataclasses
 import random
 from collections import Counter

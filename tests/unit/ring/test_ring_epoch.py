@@ -1,7 +1,5 @@
 """Goal: an epoch cannot contradict itself, chooses its voters well, and keeps the encoding that is stored on disks."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections import Counter
 from typing import Any

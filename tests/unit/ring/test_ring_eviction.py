@@ -1,8 +1,6 @@
 """The policy of automatic removal: which member one peer would remove, given what it saw (EVICT-1 to EVICT-6 of
 ring/eviction.py)."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Collection
 from dataclasses import replace

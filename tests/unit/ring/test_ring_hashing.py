@@ -1,7 +1,5 @@
 """Goal: the partition of a key never changes, and invalid members are refused."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections import Counter
 from typing import Any

@@ -5,8 +5,6 @@ No formula gives the minimum: zones of unequal size can force more moves than th
 replicas of the one that left. So it is computed exactly, as a minimum-cost flow from partitions over zones to members.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Hashable, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Goal: the tables of `place` keep RING-1 to RING-3, RING-5 and RING-6 under any history of joins and leaves."""
 
-from __future__ import annotations
-
 import dataclasses
 import random
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Goal: every change of a ring with a code keeps SEAT-1 to SEAT-5, and a code that does not suit the ring is refused."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Goal: fair shares keep SHARE-1 to SHARE-3, exactly, and are rounded to whole partitions without needless moves."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from fractions import Fraction
 

@@ -1,7 +1,5 @@
 """Goal: a table finds owners, keeps its encoding, refuses malformed bytes, and lists what moves between two tables."""
 
-from __future__ import annotations
-
 import dataclasses
 
 import pytest

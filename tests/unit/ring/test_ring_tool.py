@@ -1,8 +1,6 @@
 """Goal: `atoll sim ring` measures how balanced tables are and how much moves, and prints whether that is
 within the limits."""
 
-from __future__ import annotations
-
 import re
 
 from click.testing import CliRunner

@@ -1,7 +1,5 @@
 """Goal (SPREAD-1, SPREAD-2): acknowledged copies survive the losses of zones that a majority of the owners survives."""
 
-from __future__ import annotations
-
 from itertools import combinations
 from types import SimpleNamespace
 

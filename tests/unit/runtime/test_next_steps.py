@@ -1,7 +1,5 @@
 """Goal: the commands that `atoll peer --found` prints lead to the new peer."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

@@ -1,8 +1,6 @@
 """A peer asks to be admitted in the place of another peer, or of its own former id. A living peer is never replaced
 (REJOIN-3)."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass, field, replace
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Incoming bulk transfers: which senders are served, and when a received chunk is stored."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

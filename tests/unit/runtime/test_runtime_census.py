@@ -1,7 +1,5 @@
 """The count of a large disk's chunks is exact, whatever is deleted meanwhile."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from unittest.mock import AsyncMock

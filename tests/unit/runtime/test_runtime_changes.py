@@ -1,7 +1,5 @@
 """Which news of a member makes a peer judge its readiness anew."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 from peer.runtime.changes import Changes

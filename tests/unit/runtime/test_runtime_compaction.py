@@ -1,7 +1,5 @@
 """`Compaction` and `Damage.rewrite` move real records (COMPACT-1 to COMPACT-3). Only btrfs is simulated."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

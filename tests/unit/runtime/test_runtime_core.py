@@ -1,7 +1,5 @@
 """Goal: the order of a start, which real and simulated peers share."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,8 +1,6 @@
 """Messages from other peers: each is decoded, or refused without any change. An exception in a handler is reported as this
 peer's own failure."""
 
-from __future__ import annotations
-
 import copy
 from typing import Any
 

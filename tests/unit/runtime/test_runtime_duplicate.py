@@ -1,7 +1,5 @@
 """A peer that starts on a copy of a running peer's directory is refused. One that moved to another machine is not."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """A disk that answers with I/O errors is named as the cause, not the file that was read."""
 
-from __future__ import annotations
-
 import errno
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A peer that rejoins keeps its former database whole, until the ring no longer needs it (REJOIN-2)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Goal: a change of an option that only creates a cluster is refused, and settings that have started once start again."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """Fragments on one peer's real disk: what it takes, what it answers, and what it finds without rows."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import sqlite3

@@ -1,7 +1,5 @@
 """Which cluster key a starting peer uses, and which files an interrupted founding leaves."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from dataclasses import replace
 from pathlib import Path

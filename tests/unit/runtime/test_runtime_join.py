@@ -1,7 +1,5 @@
 """A starting peer asks others about the ring, and silent ones delay it only for a bounded time. On virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from contextlib import closing

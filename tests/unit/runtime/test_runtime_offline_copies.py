@@ -1,7 +1,5 @@
 """Which copy of a register counts among several stopped disks."""
 
-from __future__ import annotations
-
 import pytest
 
 from peer.replication.ballot import BALLOT_BYTES

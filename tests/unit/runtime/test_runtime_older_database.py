@@ -1,7 +1,5 @@
 """When a peer with an older database may rejoin (OLDER-2), and which approvals count (OLDER-3)."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Goal (P5, RANGE-1, RANGE-2): a holder on a real disk reads only the blocks of a range, and serves no damaged byte."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator, Callable

@@ -1,7 +1,5 @@
 """Goal: results of a real peer's disk threads reach the event loop, whatever one of the callers does."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

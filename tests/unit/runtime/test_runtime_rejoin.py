@@ -1,8 +1,6 @@
 """A peer that returns after a loss replaces its database in place, survives a crash at any step, and gets its former
 settings in the ring."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 import sqlite3

@@ -1,7 +1,5 @@
 """The life of a peer's process: it rejoins as often as needed, stops in order, and a signal ends also a start that waits."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The options of a start: which are refused, which cause a warning, and which a restart reads from DIR/peer.json."""
 
-from __future__ import annotations
-
 import ipaddress
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A start applies a valid write-ahead log, and never one that is older than its database."""
 
-from __future__ import annotations
-
 import shutil
 from contextlib import closing
 from pathlib import Path

@@ -1,7 +1,5 @@
 """On a real disk, only those records are freed as strays that no row can name."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 from unittest.mock import Mock, patch

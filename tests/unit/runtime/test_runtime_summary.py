@@ -1,7 +1,5 @@
 """A summary outlasts an upgrade, but no change of its format or of the database (SUMMARY-1)."""
 
-from __future__ import annotations
-
 import ast
 import inspect
 import runpy
@@ -63,7 +61,7 @@ RECORDED = {
     "fragments": "142e8099",
     "garbage": "994c1551",
     "registers": "142e8099",
-    "sums": "641c8b1f",
+    "sums": "92b5e5fa",
     "purge": "d9e92322",
     "upkeep": "f729bcb3",
     "misplaced": "b878f216",

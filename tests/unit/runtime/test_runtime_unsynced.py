@@ -1,7 +1,5 @@
 """`ChunkStore.write` and `flush` on a real disk (WRITE-1 to WRITE-4)."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """The watchers of a peer's own disk and of its twin rest while nothing can be wrong, and notice a fault in time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path

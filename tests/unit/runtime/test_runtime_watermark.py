@@ -1,7 +1,5 @@
 """The watermark accuses every database that lacks a commit which it names, and no other (WATERMARK-1, WATERMARK-2)."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

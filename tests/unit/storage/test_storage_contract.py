@@ -1,7 +1,5 @@
 """SQLite rows and chunk files on disk keep the same contract as those of the simulator."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

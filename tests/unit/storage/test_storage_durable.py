@@ -1,7 +1,5 @@
 """A small file is replaced atomically and durably."""
 
-from __future__ import annotations
-
 from peer.storage.durable import write_file
 from tests.support.storage.durability import Durability
 

@@ -1,7 +1,5 @@
 """While a disk may be asleep, the event loop does not read from it."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from contextlib import closing

@@ -1,7 +1,5 @@
 """The monitor of a disk: when a disk counts as slow, silent or read-only, and when that ends."""
 
-from __future__ import annotations
-
 import errno
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The database of a stopped peer: a scan finds the rows on both sides of damage."""
 
-from __future__ import annotations
-
 import random
 import shutil
 import sqlite3

@@ -1,7 +1,5 @@
 """Moving the folder of a database. test_power_cuts.py repeats the power cuts on real file systems."""
 
-from __future__ import annotations
-
 import errno
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Shared flushes (RHYTHM-1 to RHYTHM-3), and how the log is padded and read ahead."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import os

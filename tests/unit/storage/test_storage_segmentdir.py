@@ -1,7 +1,5 @@
 """Creating, cutting and removing the file of a segment destroys no record."""
 
-from __future__ import annotations
-
 import os
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """The segments' state machine obeys SEG-1 to SEG-11 for any order of events. The tests use no files and no threads."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, field, replace
 

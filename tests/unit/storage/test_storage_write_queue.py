@@ -1,7 +1,5 @@
 """Goal (RHYTHM-4): a hard disk gets few large writes at once. No other write waits for them."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import ExitStack
 

@@ -1,7 +1,5 @@
 """`atoll chaos --figures`: the figures are computed correctly from operations and workers."""
 
-from __future__ import annotations
-
 from unittest import mock
 
 from tools.lab.chaos import outage

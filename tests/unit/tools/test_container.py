@@ -1,7 +1,5 @@
 """What runs beside `atoll serve` in a container: the shared keys, the health check, the wait before a stop."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """What `atoll dev` shows below the live view, and prints without it."""
 
-from __future__ import annotations
-
 import shlex
 from datetime import UTC, datetime
 from pathlib import Path

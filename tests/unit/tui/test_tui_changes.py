@@ -1,7 +1,5 @@
 """Since when a peer has its state, from a journal that reaches back over restarts."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 from tui.journal import Entry

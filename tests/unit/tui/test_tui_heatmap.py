@@ -1,7 +1,5 @@
 """The map of partitions: every copy is drawn, and no cell looks healthier than its partitions are."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from itertools import combinations
 from operator import ne

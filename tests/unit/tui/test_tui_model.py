@@ -1,7 +1,5 @@
 """The terminal UI's data agrees with the API's answers, and never shows a better state."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The newest events at the foot of the screen: one line for an event, however many peers report it."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 from tests import ROOT

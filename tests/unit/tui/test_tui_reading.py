@@ -1,7 +1,5 @@
 """No field of an event, if it is missing or of another type, makes the terminal UI fail."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The overview's panels cover any terminal, and the important ones give way last."""
 
-from __future__ import annotations
-
 from itertools import combinations
 
 from hypothesis import example, given

@@ -1,7 +1,5 @@
 """`atoll audit`: shows who changed accounts, buckets and the cluster, and who signed in."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from typing import Any

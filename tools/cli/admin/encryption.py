@@ -1,7 +1,5 @@
 """`atoll encryption`: encryption at rest."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

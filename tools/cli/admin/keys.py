@@ -1,7 +1,5 @@
 """`atoll key`: access keys, with which programs act for a user."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """`atoll login` and `atoll logout`: a user's session, stored in the profile."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

@@ -4,8 +4,6 @@ The browser is redirected to a port of this machine with a code. The code works 
 that stays in this process until it redeems the code.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import queue

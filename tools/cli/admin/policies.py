@@ -1,7 +1,5 @@
 """`atoll policy` and `atoll group`: limit the rights of users and access keys."""
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Callable, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Reads a policy as people save it, and shows a mistake with its line."""
 
-from __future__ import annotations
-
 import json
 import re
 import textwrap

@@ -1,7 +1,5 @@
 """`atoll provider`: the providers of OpenID Connect."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`atoll key root` and `atoll recover root`: replace or disable the root key."""
 
-from __future__ import annotations
-
 import dataclasses
 from contextlib import suppress
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`atoll target`: the webhooks that buckets may notify."""
 
-from __future__ import annotations
-
 import click
 
 from atoll.errors import Unavailable

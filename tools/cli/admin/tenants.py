@@ -1,7 +1,5 @@
 """`atoll tenant`: the owners of buckets."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import Any
 

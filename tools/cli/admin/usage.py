@@ -1,7 +1,5 @@
 """`atoll usage`: how much the user's tenant, the user and the buckets store, compared with their limits."""
 
-from __future__ import annotations
-
 from functools import partial
 
 import click

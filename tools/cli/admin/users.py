@@ -1,7 +1,5 @@
 """`atoll user`: the users who can sign in."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """`atoll backup`: copies that the cluster keeps elsewhere. `restore`, `ls` and `get` are in other modules."""
 
-from __future__ import annotations
-
 import os
 import re
 import socket

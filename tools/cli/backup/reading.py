@@ -1,7 +1,5 @@
 """`atoll backup ls` and `get`: read a backup without a cluster."""
 
-from __future__ import annotations
-
 import sys
 from contextlib import nullcontext
 from datetime import datetime

@@ -1,7 +1,5 @@
 """`atoll backup restore`: brings everything, a bucket, a folder or an object back from a backup's target."""
 
-from __future__ import annotations
-
 import os
 import re
 import socket

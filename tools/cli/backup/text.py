@@ -1,7 +1,5 @@
 """A backup's settings, state and check as text for people. Pure functions."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import TYPE_CHECKING
 

@@ -6,8 +6,6 @@ CHANGE-2  What a peer has reported stays valid until another peer reports it ane
     reported.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The checks of `atoll doctor` that ask the cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress

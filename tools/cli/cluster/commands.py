@@ -1,7 +1,5 @@
 """`atoll node`, `ring` and `cluster`: the members, the ring and the cluster as one peer sees them."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, cast
 

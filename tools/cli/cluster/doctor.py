@@ -1,7 +1,5 @@
 """`atoll doctor`: checks this machine, a peer's directory and a cluster, and says what to do."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

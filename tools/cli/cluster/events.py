@@ -1,7 +1,5 @@
 """`atoll events`: prints the cluster's events as they happen, or records them for `atoll top --replay`."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Callable, Mapping

@@ -4,8 +4,6 @@ All requests are reads, except for PUTs without credentials to a place where not
 whichever header is lost. Errors of peers quote the request, and thereby show how it arrived.
 """
 
-from __future__ import annotations
-
 import base64
 import html
 import re

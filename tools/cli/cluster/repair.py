@@ -1,7 +1,5 @@
 """`atoll repair`: the background workers of all peers."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ A command that moves data first shows how much, and asks. To remove a peer, its 
 keep fewer copies, their number.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

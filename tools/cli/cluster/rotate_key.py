@@ -1,7 +1,5 @@
 """`atoll ring rotate-key`: replaces the cluster key."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

@@ -1,7 +1,5 @@
 """`atoll status` and `atoll health`: the state of the cluster."""
 
-from __future__ import annotations
-
 import shutil
 import sys
 import time

@@ -1,7 +1,5 @@
 """Describes the state of a cluster in plain sentences, for the heads of tables, screen readers and logs. Pure functions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 

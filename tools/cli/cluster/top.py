@@ -1,7 +1,5 @@
 """`atoll top`: shows the cluster live in a terminal."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

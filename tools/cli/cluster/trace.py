@@ -1,7 +1,5 @@
 """`atoll trace`: prints the requests that the peers answer, or those that they refuse."""
 
-from __future__ import annotations
-
 import json
 import math
 import sys

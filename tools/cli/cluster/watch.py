@@ -1,7 +1,5 @@
 """`atoll status --watch` as lines: first the state, then each change as it happens, until the user ends it."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import select

@@ -1,7 +1,5 @@
 """Converts bucket settings between the JSON of `aws s3api` and that of the HTTP API. The peers check the values."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import UTC, datetime, time
 from typing import Any

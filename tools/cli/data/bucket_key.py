@@ -1,7 +1,5 @@
 """`atoll mb --key`: a bucket, an access key for it, and all else that an S3 client needs."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """`atoll bucket`: settings of buckets."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import nullcontext, suppress

@@ -1,7 +1,5 @@
 """`atoll mb`, `rb` and `ls`."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 from collections.abc import Iterable, Iterator

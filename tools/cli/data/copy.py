@@ -1,7 +1,5 @@
 """`atoll cp` and `atoll mv`: copy and move objects within the cluster. `cp` passes local files on to `put` and `get`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, closing, suppress
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Finds CORS origins and header names that no browser sends. The web UI has the same rule, in `buckets/cors.js`."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Options that describe an object: metadata, headers and tags as NAME=VALUE."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

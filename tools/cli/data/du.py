@@ -1,7 +1,5 @@
 """`atoll du`: counts the objects and bytes in a bucket or below a prefix, for each folder."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import asdict, dataclass

@@ -1,7 +1,5 @@
 """The option `--at` of `ls` and `get`: objects as they were at an earlier time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime
 from typing import Any

@@ -1,7 +1,5 @@
 """`atoll find`: selects objects by name, size and age, and sorts them. It reads the whole listing to do so."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass

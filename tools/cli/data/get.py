@@ -1,7 +1,5 @@
 """`atoll get`: fetches objects into files and folders."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """`atoll import`: copies buckets from another S3 store, and the users of MinIO."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from contextlib import ExitStack, closing

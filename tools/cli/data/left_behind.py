@@ -4,8 +4,6 @@
 back to the last deletion, under a name at which nothing has happened since the rename.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import takewhile
 from typing import NamedTuple

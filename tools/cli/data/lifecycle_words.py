@@ -1,7 +1,5 @@
 """Says what lifecycle rules will delete, for the commands that set them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from tools.cli.data.aws_forms import Json

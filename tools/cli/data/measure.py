@@ -1,7 +1,5 @@
 """Counts a listing for a limited time, for confirmation prompts and estimates of the time left."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable
 from dataclasses import dataclass

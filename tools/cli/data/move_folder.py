@@ -1,7 +1,5 @@
 """`atoll mv -r --rename`: asks the cluster to move a folder, and shows the progress."""
 
-from __future__ import annotations
-
 from dataclasses import asdict
 from itertools import islice
 

@@ -1,7 +1,5 @@
 """`atoll cat`, `stat` and `rm`."""
 
-from __future__ import annotations
-
 import sys
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Sorts a listing that may be larger than memory."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable, Iterable
 from itertools import islice

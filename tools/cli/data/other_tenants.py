@@ -1,7 +1,5 @@
 """What `ls` and `du` tell an operator about the buckets of other tenants."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Names on the command line that mean a folder on this machine or a place in a bucket."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

@@ -4,8 +4,6 @@ A *place* is what the user typed: "" for all objects, `site/` for a folder, `sit
 Policies are given and returned as the setting, {"policy": TEXT}, or None if the bucket has none.
 """
 
-from __future__ import annotations
-
 import json
 
 from atoll.base.documents import as_list

@@ -1,7 +1,5 @@
 """`atoll put`: stores files, folders and stdin as objects."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import sys

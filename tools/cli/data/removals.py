@@ -1,7 +1,5 @@
 """What `atoll rm` prints with `-o`: the objects and versions that it has removed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 import click

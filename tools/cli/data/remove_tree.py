@@ -1,7 +1,5 @@
 """`atoll rm -r`: removes everything below a prefix, after a confirmation."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, suppress

@@ -1,7 +1,5 @@
 """`atoll rewind`: rolls a bucket, a folder or an object back to an earlier time."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import sys

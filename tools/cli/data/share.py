@@ -1,7 +1,5 @@
 """`atoll share`: links for people without an account, and shares with users and groups."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress

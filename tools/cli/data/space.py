@@ -1,7 +1,5 @@
 """What `atoll du` adds in a terminal: unfinished uploads, and the table of where the cluster's space went."""
 
-from __future__ import annotations
-
 import shutil
 import textwrap
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """`atoll sync`: makes one tree equal to another by transferring only what differs."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Finds what differs between the two sides of `atoll sync`, without reading any contents."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from itertools import chain

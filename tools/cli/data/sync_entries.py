@@ -1,7 +1,5 @@
 """Lists a folder or a place in a bucket for `atoll sync`. Both have an entry for each folder, before its contents."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator
 from functools import partial

@@ -5,8 +5,6 @@ they meant to leave out, so a run is refused where the two readings differ. A le
 pattern is taken as written.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """The directions of `atoll sync`: folder to bucket, bucket to folder, and bucket to bucket."""
 
-from __future__ import annotations
-
 import os
 import stat
 from abc import ABC, abstractmethod

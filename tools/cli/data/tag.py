@@ -1,7 +1,5 @@
 """`atoll tag`: shows and changes the tags of an object."""
 
-from __future__ import annotations
-
 import click
 
 from tools.cli.data.describing import of_version, pairs_in

@@ -1,7 +1,5 @@
 """`atoll uploads`: lists or aborts unfinished uploads in parts."""
 
-from __future__ import annotations
-
 import click
 
 from atoll.client.model import parse_time

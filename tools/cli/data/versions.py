@@ -1,7 +1,5 @@
 """`atoll versions` and `atoll restore`: list old versions of objects, and restore them."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable, Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """`atoll init`: founds a cluster unless it exists, and gives its key to the peers. For jobs that run before the peers."""
 
-from __future__ import annotations
-
 from importlib import import_module
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Finds the settings that a server would ignore or misread, apart from the mistakes that `refuse_mistakes` finds."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """`atoll peer`: runs one peer in the foreground. This module decides the options; peer/runtime/run.py runs the peer."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable

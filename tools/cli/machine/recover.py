@@ -1,8 +1,6 @@
 """`atoll recover`: for a cluster that has lost a majority of its peers for good. `export` and `epoch` read the
 disks of stopped peers; `root` is in `root_key`."""
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from pathlib import Path

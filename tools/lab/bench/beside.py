@@ -4,8 +4,6 @@ They take short turns in one run, so other work on the machine disturbs all thre
 of the servers; CPU time of the load generator is not counted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from statistics import median

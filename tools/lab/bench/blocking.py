@@ -4,8 +4,6 @@ A put sends views of one shared block. A get receives into one small buffer agai
 body. Each thread holds the interpreter lock for only microseconds per megabyte.
 """
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import struct

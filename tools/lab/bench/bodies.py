@@ -5,8 +5,6 @@ the piece's number. So no two chunks are equal, which the cluster would store on
 reader can verify every piece.
 """
 
-from __future__ import annotations
-
 import random
 
 STAMP = 64

@@ -1,7 +1,5 @@
 """`atoll bench`: reads the options, runs the bench and prints the results."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import TYPE_CHECKING

@@ -3,8 +3,6 @@
 They hold for three peers with fsync on a machine with two cores, which also runs the load generator.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 

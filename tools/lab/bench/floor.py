@@ -4,8 +4,6 @@ Three measurements of what the peers are built on: SQLite's group commit, an O_D
 server that answers from memory.
 """
 
-from __future__ import annotations
-
 import asyncio
 import mmap
 import os

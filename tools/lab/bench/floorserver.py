@@ -3,8 +3,6 @@
 Runs as its own process. It prints its port and ends when its standard input is closed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -5,8 +5,6 @@ deadline. If a connection breaks, the client counts an error and connects again 
 counts an error and goes on after a short pause.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import math

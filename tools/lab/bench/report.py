@@ -1,7 +1,5 @@
 """The report of a run: tables for people, one JSON document for programs."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field
 from typing import Any

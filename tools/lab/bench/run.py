@@ -1,7 +1,5 @@
 """One run of the bench, from finding the peers to deleting its bucket."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import sqlite3

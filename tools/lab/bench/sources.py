@@ -3,8 +3,6 @@
 Each class is a `Source` for one client. Keys consist of letters, digits, dashes and slashes, so they need no escaping.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

@@ -3,8 +3,6 @@
 MB are 10^6 bytes. Times are in seconds, and in milliseconds where the name ends in _ms.
 """
 
-from __future__ import annotations
-
 from array import array
 from collections import Counter
 from collections.abc import Callable, Sequence

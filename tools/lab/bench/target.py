@@ -1,7 +1,5 @@
 """The cluster under test: its peers, their CPU time, and the bucket that the bench uses."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -5,8 +5,6 @@ only what the bench needs: one request at a time on a kept connection. It reads 
 then counts and drops the body unless the caller wants it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections.abc import Callable, Sequence

@@ -4,8 +4,6 @@ Each workload is first prepared, which stores the objects to read, then warmed u
 and reads are taken before and after each round, while no request is in progress.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass

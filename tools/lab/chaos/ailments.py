@@ -6,8 +6,6 @@ a peer has files open for writing. The database's index is left out: it is mappe
 would kill the peer.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The backup of a run: it copies to a folder during the faults, and is restored into a new cluster at the end."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`atoll chaos`: faults on a cluster founded for the run, under load; every acknowledged object is verified at the end."""
 
-from __future__ import annotations
-
 import signal
 import sys
 import tempfile

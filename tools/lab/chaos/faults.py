@@ -1,8 +1,6 @@
 """The faults of a run. Each begins, lasts for a while and ends. Only one is active at a time, so that a majority always
 remains."""
 
-from __future__ import annotations
-
 import random
 import signal
 import sqlite3

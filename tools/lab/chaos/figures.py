@@ -1,7 +1,5 @@
 """The figures of healing beside their aims: `atoll chaos --figures`. `outage` and `rebuild` measure them."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Callable
 from dataclasses import dataclass

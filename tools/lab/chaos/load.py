@@ -4,8 +4,6 @@ The clients share one AsyncClient, on an event loop in a thread of its own. Each
 hold. A `Mix` says what they do. Bodies are slices of one random block, so that making them costs no time.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 import threading

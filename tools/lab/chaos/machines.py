@@ -1,7 +1,5 @@
 """The cluster under test: a `DevCluster` for blocking code, whose peers may have networks and a disk of their own."""
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import shutil

@@ -4,8 +4,6 @@ A restart would hide a leak, so one peer, the witness, is spared the faults that
 compared, because the memory rises and falls with each repair.
 """
 
-from __future__ import annotations
-
 import re
 import time
 from contextlib import suppress

@@ -4,8 +4,6 @@ A virtual cable leads from a peer's namespace to a bridge. While it is detached 
 is lost. The neighbour tables are fixed, so that no peer gets "no route to host". Needs root and `ip`.
 """
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """The first half of the figures: three peers under a mixed load; one goes away in each of three ways and comes back."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

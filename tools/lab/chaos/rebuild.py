@@ -5,8 +5,6 @@ ends, `whole_s` the time until the cluster reports all copies. The backlog is th
 merged or fetched.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

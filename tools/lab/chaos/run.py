@@ -1,7 +1,5 @@
 """One run: load, one fault after the other, healing after each, and at the end a verification and a restore."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

@@ -1,8 +1,6 @@
 """Compares `status` with the disks: it must not report health while an audit of the data directories finds missing
 copies."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable

@@ -4,8 +4,6 @@ The counters give every partition data, so that changes of the ring take two epo
 counter must include every acknowledged increment and no failed one. Increments of unknown outcome may be included or not.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """`atoll sim ring-churn`: hours in which hundreds of members come and go, and the verdict."""
 
-from __future__ import annotations
-
 import logging
 import sys
 from collections.abc import Iterator

@@ -4,8 +4,6 @@ Two things are avoided, because they would prove nothing. The owners of a partit
 ring replaces them: the next machine dies only after the ring is whole without the last one. And every fault ends.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable, Coroutine

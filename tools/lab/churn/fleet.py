@@ -1,7 +1,5 @@
 """All machines of one run, the network between them, and when each was away."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What must hold: only members that were away are removed, and at the end all members agree about all others."""
 
-from __future__ import annotations
-
 from gossip.messages import ALIVE
 from ring.changes import rebalanced
 from ring.epoch import Epoch

@@ -1,7 +1,5 @@
 """A simulated machine whose peer runs the real gossip, and holds only registers."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from functools import partial

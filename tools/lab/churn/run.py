@@ -1,7 +1,5 @@
 """One seeded run: a fleet, hours of churn, calm, and the verdict. The same seed gives the same run."""
 
-from __future__ import annotations
-
 import asyncio
 import resource
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Runs something in a thread while something else is measured or tested."""
 
-from __future__ import annotations
-
 import threading
 from abc import ABC, abstractmethod
 from typing import Self

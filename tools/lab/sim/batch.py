@@ -4,8 +4,6 @@ A fault that never happened or a safeguard that never acted was not tested. So i
 of them, a zero is a failure of the batch.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ProcessPoolExecutor

@@ -5,8 +5,6 @@
 must notice; `atoll sim controls` does that for each safeguard.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import sys

@@ -6,8 +6,6 @@ replaces the method or function that is the safeguard. The same seed must pass w
 A replacement looks its target up when it is made. So after a target was renamed, its list of controls cannot be imported.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Reports the progress of a long simulation from another thread. The simulation itself is not affected."""
 
-from __future__ import annotations
-
 import time
 
 from rich.console import Console

@@ -8,8 +8,6 @@ Not listed are the limits on which safety or availability depends (such as remem
 wait for a key, or open buffers), those of stored formats, and those that clients see.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 import random

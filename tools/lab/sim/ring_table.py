@@ -8,8 +8,6 @@ The minimum is what any table with the new fair shares must move: the sum of wha
 differ in size, even the best table may have to move more (`ring.placement`, RING-4).
 """
 
-from __future__ import annotations
-
 import math
 import random
 import time

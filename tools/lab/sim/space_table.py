@@ -1,7 +1,5 @@
 """`atoll sim ring --space`: what typical clusters hold with copies and under the code that `auto` chooses."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from itertools import chain
 

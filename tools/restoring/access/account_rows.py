@@ -4,8 +4,6 @@ A row is the JSON of a record in `peer.identity.accounts.records`. Bytes are sto
 under "more". A row may be forged, so only `row_name` relies on the types of its values.
 """
 
-from __future__ import annotations
-
 import base64
 from typing import Any
 

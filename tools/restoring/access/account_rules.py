@@ -6,8 +6,6 @@ buckets belong to a tenant, and a policy may deny something. Then it is their us
 The later rows may be forged. So they only take access away, and nothing is copied from them.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field

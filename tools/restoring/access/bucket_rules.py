@@ -4,8 +4,6 @@ A bucket's state holds its "tenant", its optional fields in "more", and its "rig
 ids of its principals, the ACL, the public access block, the object ownership, the CORS rules and the website.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from typing import Any, NamedTuple

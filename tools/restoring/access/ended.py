@@ -3,8 +3,6 @@
 This module reads the earlier and the later states. `account_rules` and `bucket_rules` decide.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Sequence
 from itertools import batched, islice

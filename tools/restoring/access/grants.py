@@ -5,8 +5,6 @@ just then, it may have only the share. A full restore therefore applies all revo
 policy or ACL from after the covered time.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from peer.services.backup.target.names import ACCOUNTS, BUCKETS, prefix_of

@@ -5,8 +5,6 @@ state brings the file back without its public ACL. A full restore also does so i
 asked for that very file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from peer.services.backup.target.names import Record

@@ -4,8 +4,6 @@ A policy can allow or deny by an object's tags, so such a change may have been a
 intersected: a tag can open a file as well as close it.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from itertools import batched

@@ -7,8 +7,6 @@ its tenant (owner), policy and ACL, and from **links**: public links and shares 
 The cluster works out the readers, from the backup's settings and links.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Any

@@ -4,8 +4,6 @@ They ended when the bucket was removed, and a restore never shares anything on i
 them, and describes each as a `Share`.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Mapping
 from itertools import groupby

@@ -3,8 +3,6 @@
 A later claim alone does not put a backup ahead, since the cluster may have been idle. The contents must differ, too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from enum import IntEnum, auto
 from types import MappingProxyType

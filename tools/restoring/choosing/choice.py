@@ -7,8 +7,6 @@ CHOICE-1  The requested files, their bucket's settings and the accounts come fro
     code 7 (partial success) if the source is not set to copy all that is requested, and is otherwise only a note.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Scans the backups of a recovery kit, and has `choice` compare the source with the others."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from datetime import datetime

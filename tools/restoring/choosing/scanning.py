@@ -4,8 +4,6 @@ The scan reads only file names, so it needs a private key only if those are encr
 each bucket.
 """
 
-from __future__ import annotations
-
 import heapq
 import time
 from collections.abc import Iterable, Iterator

@@ -3,8 +3,6 @@
 A listing includes what was deleted before its time.
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from itertools import chain
 

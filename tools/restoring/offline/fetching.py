@@ -3,8 +3,6 @@
 The objects of a folder are fetched in parallel, and each is verified before it replaces a local file.
 """
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence

@@ -9,8 +9,6 @@ An **ordinary key** can be read from the path of its directory. A **long key** d
 directory may thus be higher in the tree than its folder's, and only the metadata inside gives the complete key.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import closing

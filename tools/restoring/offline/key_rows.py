@@ -1,7 +1,5 @@
 """Makes the rows of `atoll backup ls` for one key: either one row for its object, or a row for each version."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 from atoll.errors import AtollError, Unavailable

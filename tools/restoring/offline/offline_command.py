@@ -3,8 +3,6 @@
 These commands continue after a fault, and warn of it at the end.
 """
 
-from __future__ import annotations
-
 import sys
 
 from tools.clikit.exits import DONE, PARTLY

@@ -1,7 +1,5 @@
 """The rows that `atoll backup ls` lists, and how they are printed."""
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterable
 from typing import Literal, NamedTuple
 

@@ -9,8 +9,6 @@ The check has two passes:
 The cluster may be writing and pruning the backup during the check, so an apparent loss is confirmed before it is reported.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 All lists of states here are for one name, oldest first. They may belong to several buckets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 

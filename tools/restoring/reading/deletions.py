@@ -7,8 +7,6 @@ The `time_us` of a record or removal is when the change happened in the cluster,
 an older version can have a later time.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from itertools import groupby

@@ -1,7 +1,5 @@
 """Finds the period in which a key or bucket did not exist, and tells a user who asked for it how to get it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 Everything here is derived from the names and sizes of the key's files; none is opened.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """Keeps prefetched files in memory. A restore needs minutes to send them, and its cluster may churn the kernel's cache."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 from peer.services.backup.target.store import Store

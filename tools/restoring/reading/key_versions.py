@@ -1,7 +1,5 @@
 """Lists the versions that one key had at a time, and how they changed later, from the key's history in a backup."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import chain, pairwise
 from typing import NamedTuple

@@ -4,8 +4,6 @@ With --target-at, the histories are those of `Source.with_later_files`. A file t
 **untrusted**: a thief may have written it, with any time in its name and any content.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import groupby
 from typing import NamedTuple

@@ -5,8 +5,6 @@ The inventory cannot reveal every loss, for example of a file that was copied af
 As it lists the keys anyway, the check also notices changes that a wrong clock has dated too late for --at to find them.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence

@@ -11,8 +11,6 @@ time:
 The **top** version of a key is its newest. The key is deleted if that is a marker or missing.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from pathlib import PurePosixPath

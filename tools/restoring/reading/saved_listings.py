@@ -1,7 +1,5 @@
 """Saves long listings in a temporary file, so that the steps before a restore share one pass over the backup's disk."""
 
-from __future__ import annotations
-
 import builtins
 from collections.abc import AsyncIterator
 from pathlib import Path

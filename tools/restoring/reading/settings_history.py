@@ -3,8 +3,6 @@
 The backup stores the settings under the bucket's name, so a later bucket of that name continues the same history.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 

@@ -4,8 +4,6 @@ The code that reads targets is asynchronous. `Source` runs it on an event loop i
 into those that determine the CLI's exit codes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 import threading

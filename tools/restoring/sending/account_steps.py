@@ -10,8 +10,6 @@
 All buckets are created early, closed to clients, so that all accounts can precede the objects.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 
 from peer.services.backup.target.names import ACCOUNTS, key_of, prefix_of

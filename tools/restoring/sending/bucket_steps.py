@@ -8,8 +8,6 @@ That takes two steps, which both carry the bucket's settings from the backup:
 In between, a new bucket is **closed**: clients get 503, and so do not mistake missing files for deleted ones.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any

@@ -7,8 +7,6 @@ A version passes through three forms:
     entry                the dict that stands for it in a request; "area" is its bucket, or ACCOUNTS for an account
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass

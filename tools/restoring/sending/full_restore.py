@@ -1,7 +1,5 @@
 """Sends the steps "begin" and "end" of a full restore, with the snapshot that a takeover needs (TAKEOVER-1)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgspec

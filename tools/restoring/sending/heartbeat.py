@@ -1,7 +1,5 @@
 """Reports the progress of a restore to the cluster from a background thread, so that `atoll status` can show it."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from contextlib import suppress

@@ -7,8 +7,6 @@ There are three levels:
 - A **remark** only informs. Remarks are collected, so that each text is printed once, however often it came up.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 

@@ -14,8 +14,6 @@ All of them add their failures and warnings to one `RestoreReport`. In the backg
 is done to the cluster, for `atoll status`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from atoll.client.methods.restoring import EntryResult

@@ -4,8 +4,6 @@ A restore first checks the destination bucket, and the user agrees to who can re
 that bucket, or gives it to another tenant (owner). The files would reach other people, so the restore must stop (CATALOG-3).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from threading import Event
 from typing import Any

@@ -8,8 +8,6 @@ A "missing" answer also says what writing the version would do. With `replaces`,
 object, or that object's tags or ACL. With `is_older` as well, the backup's version is older than that object.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence

@@ -8,8 +8,6 @@ UNDELETE-2  The user is told how many other keys stay deleted. The exit code is 
     meant one of their groups.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from enum import Enum, auto
 from functools import reduce

@@ -1,7 +1,5 @@
 """Lists the last deletion of each key in a bucket or folder of a backup, and groups them by time for `--undelete`."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any

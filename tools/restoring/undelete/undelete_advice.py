@@ -4,8 +4,6 @@
 those whose key has another content by now.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator, Sequence

@@ -3,8 +3,6 @@
 Everything here comes from the backup, not from the live cluster. "Now" means the restored time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 
 from atoll.errors import AtollError, Conflict, NotFound

@@ -1,7 +1,5 @@
 """/v1/applied: records which entries of `atoll apply` files were applied. For operators."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import Meta, Struct

@@ -1,7 +1,5 @@
 """/v1/auth: registration, signing in and out, sessions, second factors."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 from typing import Annotated, Final
 

@@ -1,7 +1,5 @@
 """POST /v1/keys/{key}/check: whether an access key may take an action, and which statements decide that."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from msgspec import Struct

@@ -5,8 +5,6 @@ page gets a pass (`peer.identity.accounts.passes`), which it sends with every ot
 route accepts the cookie, so pages of other sites cannot use it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from typing import Annotated, Final

@@ -1,7 +1,5 @@
 """/v1/keys: access keys, with which programs act for a user. Users manage their own keys, operators all."""
 
-from __future__ import annotations
-
 import shlex
 from typing import Annotated, Any, Final
 

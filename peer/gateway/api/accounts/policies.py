@@ -1,7 +1,5 @@
 """/v1/policies and /v1/groups: the policies and groups that limit the rights of a tenant's users and access keys."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import UNSET, Struct, UnsetType

@@ -1,7 +1,5 @@
 """/v1/providers: the OpenID Connect providers that the cluster trusts. For operators."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from typing import Annotated, Final

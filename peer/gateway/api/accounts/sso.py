@@ -1,8 +1,6 @@
 """/v1/auth/sso: the two steps of a browser that signs in through a provider. Each answers with a redirect: to the provider,
 to `--public-url`, or to the page at the same address."""
 
-from __future__ import annotations
-
 import re
 import secrets
 from typing import Annotated, Final

@@ -1,7 +1,5 @@
 """/v1/tenants: the owners of buckets. For operators."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """GET /v1/usage: what tenants, users and buckets hold, and their limits."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType

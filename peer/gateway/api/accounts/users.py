@@ -1,7 +1,5 @@
 """/v1/users: the people who can sign in. For operators."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Annotated, Any, Final

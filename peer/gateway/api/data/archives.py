@@ -9,8 +9,6 @@ ARCHIVE-4  Permissions are checked for each object when the archive is planned, 
 ARCHIVE-5  A selection that is described by what it leaves out has exactly the names that were selected, or is refused.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import binascii

@@ -1,7 +1,5 @@
 """Who added the objects of a listing."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable
 from contextlib import suppress

@@ -4,8 +4,6 @@ MANY-1  A batch only saves requests. Each object has its own permit, operation i
     the metrics, and passes through the code of a single put or get.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Mapping, Sequence

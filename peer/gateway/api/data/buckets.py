@@ -1,7 +1,5 @@
 """/v1/buckets and /v1/buckets/{bucket}. Operators can manage the buckets of all tenants here, but not see their objects."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """POST /v1/buckets/{bucket}/delete: many objects in one request."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import UNSET, Meta, Struct, UnsetType

@@ -1,7 +1,5 @@
 """POST /v1/buckets/{bucket}/copy and /move: copy and rename objects, usually without transferring their bytes."""
 
-from __future__ import annotations
-
 from typing import Any, Final
 
 from msgspec import UNSET, Struct, UnsetType

@@ -1,7 +1,5 @@
 """/v1/buckets/{bucket}/details/{key}: everything that is stored about an object, as JSON."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Struct

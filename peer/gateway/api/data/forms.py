@@ -1,7 +1,5 @@
 """POST /v1/buckets/{bucket}/upload: files from an HTML form, or from `curl -F`."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections import Counter, deque

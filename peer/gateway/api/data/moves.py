@@ -1,7 +1,5 @@
 """/v1/moves: moves of files and folders, which the cluster finishes (`peer.services.moves`)."""
 
-from __future__ import annotations
-
 import re
 from typing import Annotated, Final, Literal
 

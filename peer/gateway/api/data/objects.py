@@ -1,7 +1,5 @@
 """/v1/buckets/{bucket}/objects and /v1/buckets/{bucket}/objects/{key}."""
 
-from __future__ import annotations
-
 import re
 from typing import Annotated, Any, Final
 

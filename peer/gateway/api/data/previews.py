@@ -1,7 +1,5 @@
 """`?preview=`, wherever an object is read: at its route, at a signed address, and through a share link."""
 
-from __future__ import annotations
-
 import hashlib
 from typing import Annotated, Final
 

@@ -1,7 +1,5 @@
 """POST /v1/buckets/{bucket}/rewind: restores the state that objects had at an earlier time (`peer.services.rewind`)."""
 
-from __future__ import annotations
-
 import base64
 from functools import partial
 from typing import Annotated, Final

@@ -1,8 +1,6 @@
 """/v1/buckets/{bucket}/NAME for each setting of `peer.services.bucketsettings.table`: GET, PUT, and DELETE if it can be
 removed."""
 
-from __future__ import annotations
-
 import inspect
 from typing import Any, Final
 

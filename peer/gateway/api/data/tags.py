@@ -1,7 +1,5 @@
 """/v1/buckets/{bucket}/tags/{key}."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import Struct

@@ -1,7 +1,5 @@
 """/v1/buckets/{bucket}/uploads, /v1/buckets/{bucket}/uploads/{key} and /v1/uploads: objects that arrive in parts."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Annotated, Final
 

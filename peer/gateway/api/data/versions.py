@@ -1,7 +1,5 @@
 """/v1/buckets/{bucket}/versions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Annotated
 

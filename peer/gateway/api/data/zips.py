@@ -9,8 +9,6 @@ Nothing is compressed. A file's checksum is known only after its bytes, so it fo
 positions beyond 4 GiB and more than 65,534 files use the fields of zip64.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 import unicodedata

@@ -1,7 +1,5 @@
 """Changes of the ring, and commands to background workers, for operators. Each is recorded in the journal."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from typing import Annotated

@@ -1,7 +1,5 @@
 """/v1/audit: who changed what in accounts, buckets and the cluster. For operators."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import UNSET, Struct, UnsetType

@@ -1,7 +1,5 @@
 """/v1/backups: the copies that the cluster keeps elsewhere. For operators."""
 
-from __future__ import annotations
-
 from typing import Annotated, NotRequired, cast
 
 from msgspec import Struct

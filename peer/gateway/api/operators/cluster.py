@@ -1,7 +1,5 @@
 """Views of the cluster: GET /v1/cluster and the paths below it. Changes are in `admin`."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from aiohttp import web

@@ -1,7 +1,5 @@
 """/v1/cluster/key/rotate: replaces the cluster key."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import Struct

@@ -4,8 +4,6 @@ DEV-1  Operators can bring peers back after they have stopped a majority, althou
     get a ticket of the running `atoll dev` beforehand, and only `atoll dev` checks it.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Annotated, Any, Final
 

@@ -1,7 +1,5 @@
 """Encryption at rest: /v1/cluster/encryption, and how both ports switch it on for a bucket."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Final
 

@@ -1,7 +1,5 @@
 """GET /v1/events: the events of `peer.health.status.timeline.events`, as server-sent events (WHATWG HTML, section 9.2)."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """Routes for monitoring and load balancers: /health, /ready, /health/cluster, /metrics, /ca.pem."""
 
-from __future__ import annotations
-
 import time
 from typing import Annotated, Final, Literal
 

@@ -1,7 +1,5 @@
 """The note about the buckets that no backup copies, for the answers about the cluster and its backups."""
 
-from __future__ import annotations
-
 import asyncio
 
 from atoll.errors import AtollError

@@ -1,7 +1,5 @@
 """/v1/restore: receives what `atoll backup restore` has read from a backup. For operators."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import nullcontext, suppress

@@ -5,8 +5,6 @@ ROOT-1  The key is part of the epoch, so a peer refuses the former one as soon a
     when it checked the sender.
 """
 
-from __future__ import annotations
-
 import secrets
 from typing import Annotated, Final
 

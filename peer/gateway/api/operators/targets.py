@@ -1,8 +1,6 @@
 """/v1/targets: the webhooks that rules of buckets may name. Operators create them. Other users see the names of those
 that their buckets may use."""
 
-from __future__ import annotations
-
 import json
 import secrets
 from typing import Annotated

@@ -4,8 +4,6 @@ The client's cursor holds its position at each peer, so any peer can answer the 
 sender and one filter: otherwise an operator could make one up, and trace without an entry in the audit log.
 """
 
-from __future__ import annotations
-
 import hmac
 import json
 from typing import Annotated, Any, Final, NamedTuple

@@ -1,7 +1,5 @@
 """The JSON bodies of /v1/shares, and which of their fields may be combined."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final
 
 from msgspec import UNSET, Struct, UnsetType

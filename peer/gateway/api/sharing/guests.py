@@ -6,8 +6,6 @@ button to download it. Stored content never runs as a page of this origin: it is
 the page shows it, and browsers may not guess its type.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import codecs

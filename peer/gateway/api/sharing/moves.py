@@ -1,7 +1,5 @@
 """/v1/shares/moves: lets links and shares follow renamed files, and end with deleted ones."""
 
-from __future__ import annotations
-
 from typing import Annotated, Final, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType

@@ -4,8 +4,6 @@ A *mark* is a hash of a share, or of a link with the number of its files. The us
 This needs no clock and no write for each member of a group, and a file that arrives while the user looks stays new.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Sequence
 from typing import Annotated, Final

@@ -1,7 +1,5 @@
 """Identifies the sender of a request, and a share's creator and recipient."""
 
-from __future__ import annotations
-
 from msgspec import UNSET, UnsetType
 
 from peer.gateway.api.context import Call

@@ -7,8 +7,6 @@ DROP-2  A guest never replaces a file, nor takes the name of a folder or of a de
     guest's file gets a random suffix instead, even if the name is taken during the upload.
 """
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

@@ -1,7 +1,5 @@
 """/v1/shares: share links, and shares with users and groups."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import Annotated, Final
 

@@ -4,8 +4,6 @@ It imports each decoder once, and forks a worker for each request. The worker re
 a file in memory. The child never holds the bytes of either, so no worker inherits another's (PREVIEW-1).
 """
 
-from __future__ import annotations
-
 import contextlib
 import gc
 import importlib

@@ -1,7 +1,5 @@
 """Takes from a worker everything but computing, and writing to the files that it has open (PREVIEW-1)."""
 
-from __future__ import annotations
-
 import os
 import resource
 import struct

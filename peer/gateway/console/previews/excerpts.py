@@ -4,8 +4,6 @@ An excerpt is a series of PART headers, each followed by its bytes. The last par
 The peer reads only the sizes and names of an MP4's outermost boxes (PREVIEW-1).
 """
 
-from __future__ import annotations
-
 import contextlib
 import struct
 from collections.abc import AsyncGenerator, Callable

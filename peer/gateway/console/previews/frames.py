@@ -1,7 +1,5 @@
 """Decodes frames with FFmpeg in one thread, and turns them into pictures."""
 
-from __future__ import annotations
-
 import importlib
 from typing import Final
 

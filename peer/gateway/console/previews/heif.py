@@ -3,8 +3,6 @@
 Only the item's properties turn the picture. The orientation in EXIF repeats them, and is ignored as the standard says.
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import struct

@@ -1,7 +1,5 @@
 """Reads the items of a HEIF file (ISO/IEC 23008-12): pictures, their tiles, and metadata. Runs only in a worker."""
 
-from __future__ import annotations
-
 import io
 from collections import defaultdict
 from collections.abc import Iterator

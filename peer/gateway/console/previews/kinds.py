@@ -1,7 +1,5 @@
 """Which objects have a preview. The peer and the child both read this table."""
 
-from __future__ import annotations
-
 import re
 import struct
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ The tree is a list of nodes. A node is a text, or `[tag, attributes, children]`.
 line breaks and the pictures are kept. Addresses are as the author wrote them: the page judges them.
 """
 
-from __future__ import annotations
-
 import codecs
 import contextlib
 import json

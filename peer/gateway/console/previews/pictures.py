@@ -1,7 +1,5 @@
 """Scales a picture down. The result is upright, and has none of the original's metadata but its colour profile."""
 
-from __future__ import annotations
-
 import contextlib
 import importlib
 import io

@@ -3,8 +3,6 @@
 Children start when they are needed. They end, and the cache is emptied, when nobody has asked for a while.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

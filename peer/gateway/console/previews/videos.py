@@ -1,7 +1,5 @@
 """Makes an upright still of a video from its excerpt (`excerpts`)."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import itertools

@@ -1,7 +1,5 @@
 """Finds the holder of the access key that signed a request."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from peer.gateway.http.context import Call, Context

@@ -7,8 +7,6 @@ and `authenticate_sts` that of a request to STS.
 A signature covers the path as it was received, so nothing here joins slashes or resolves dots.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

@@ -4,8 +4,6 @@ Parameters come in a form or in the query. Unsupported ones are refused unless t
 never allows more than its caller asked for. Errors have the XML and the codes of STS, not those of S3.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from collections.abc import Awaitable, Callable, Mapping

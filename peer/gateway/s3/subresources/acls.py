@@ -4,8 +4,6 @@ accounts need a bucket policy.
 A bucket and every object in it belong to the bucket's tenant, whichever user uploads the object.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

@@ -5,8 +5,6 @@ The first rule that matches decides what the answer allows. The rules give no ri
 or a bucket that others may use.
 """
 
-from __future__ import annotations
-
 import re
 
 from aiohttp import web

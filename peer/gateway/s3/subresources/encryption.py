@@ -4,8 +4,6 @@ PutBucketEncryption enables it permanently. A write that asks for encryption doe
 bucket is encrypted. The same operations show and change whether the bucket blocks SSE-C.
 """
 
-from __future__ import annotations
-
 from functools import partial
 
 from aiohttp import web

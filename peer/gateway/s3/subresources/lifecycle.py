@@ -1,7 +1,5 @@
 """Lifecycle rules of a bucket in S3's XML. The HTTP API shows the same rules as JSON (`peer.objects.lifecycle.rules`)."""
 
-from __future__ import annotations
-
 import re
 import string
 from typing import Any

@@ -1,8 +1,6 @@
 """Object lock: the default retention of a bucket, and the retention and legal hold of a version
 (`peer.objects.versions.locks`)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Final

@@ -4,8 +4,6 @@ S3 has three kinds of targets. A webhook of Atoll can be named as any of them: `
 QueueConfiguration, with `sns` in a TopicConfiguration, and with `lambda` in a CloudFunctionConfiguration.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from typing import Final

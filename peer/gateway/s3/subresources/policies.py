@@ -1,7 +1,5 @@
 """Settings about what others may do in a bucket: its policy, and its public access block."""
 
-from __future__ import annotations
-
 from aiohttp import web
 from msgspec.structs import astuple
 

@@ -1,7 +1,5 @@
 """The S3 form of each bucket setting (`peer.services.bucketsettings.table`), and generic handlers for them."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Final

@@ -1,7 +1,5 @@
 """Tags of objects and of buckets."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from aiohttp import web

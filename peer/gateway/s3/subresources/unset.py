@@ -4,8 +4,6 @@ A GET returns what S3 returns for an unset setting, because Terraform and other 
 created a bucket. Removing one succeeds, as does setting it to its default. Any other value is answered with 501.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from aiohttp import web

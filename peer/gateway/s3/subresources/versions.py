@@ -1,7 +1,5 @@
 """Versions: whether a bucket keeps them, and which one a request is about."""
 
-from __future__ import annotations
-
 from aiohttp import web
 
 from peer.gateway.s3.answers import xml_answer

@@ -1,7 +1,5 @@
 """The XML of a bucket's website. `site` serves it."""
 
-from __future__ import annotations
-
 import re
 
 from aiohttp import web

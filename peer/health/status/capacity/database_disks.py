@@ -1,7 +1,5 @@
 """Reports on disks that hold databases apart from their chunks, such as the SSD of `--rows`, once for all that share one."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from peer.base.reports.node_status import FILLING

@@ -4,8 +4,6 @@ Each row gets a title and a hint on how to shrink it. The table has a caveat if 
 unknown.
 """
 
-from __future__ import annotations
-
 import shlex
 
 from atoll.base.display import size_text

@@ -6,8 +6,6 @@ All estimates start from the data in an average partition (`Stored`). Throughout
 `wanted` is the ring after it.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Mapping
 from types import MappingProxyType

@@ -1,7 +1,5 @@
 """Notes the machines whose memory cannot cache the databases on their hard disks."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from atoll.base.display import size_text

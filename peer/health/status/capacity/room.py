@@ -4,8 +4,6 @@ The figures come from the free space that the file systems report, not from thei
 same disks. Throughout, `free` is the result of `free_bytes`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Mapping
 from dataclasses import replace

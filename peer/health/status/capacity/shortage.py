@@ -7,8 +7,6 @@ The goal is that no member uses more than TARGET_FILL of its room. A member is *
 going to delete or hand over.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import lru_cache
 from typing import NamedTuple

@@ -10,8 +10,6 @@ SPACE-2  Redundancy is measured, as what the disks hold beyond one plain copy of
 SPACE-3  There is a breakdown only if the files of each partition were counted by exactly one member.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping
 from enum import Enum, auto

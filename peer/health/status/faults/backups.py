@@ -1,7 +1,5 @@
 """Faults about backups. They name no bucket, key or store, as users with few rights see them."""
 
-from __future__ import annotations
-
 import shlex
 from typing import ClassVar, Final, Literal, NamedTuple
 

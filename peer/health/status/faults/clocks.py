@@ -1,7 +1,5 @@
 """Faults about wrong clocks. Their figures are rounded as they are shown, so that the peers of a machine have equal ones."""
 
-from __future__ import annotations
-
 from peer.health.status.faults.advice import Advice
 from peer.health.status.faults.fault import PeerFault, Words
 from ring.eviction import duration_text

@@ -3,8 +3,6 @@
 This module imports little, because `atoll doctor` shows the usual remedy of a fault whose advice status has put off.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Faults about data that cannot be reached, or is lost."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Faults about disks. Where a supervisor lists the disk, messages name its path instead of its peer."""
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from peer.base.reports.records import DatabaseDisk, SlowDisk

@@ -1,7 +1,5 @@
 """What every fault has, and how it becomes a `Reason` of the API."""
 
-from __future__ import annotations
-
 from typing import ClassVar, Final, Literal, NamedTuple
 
 from msgspec import Struct, structs

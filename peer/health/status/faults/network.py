@@ -1,7 +1,5 @@
 """Faults about network links. Their ends are machines, or peers if status does not group the peers by machine."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from peer.base.words import names

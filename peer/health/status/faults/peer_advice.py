@@ -4,8 +4,6 @@
 if the cluster can go on without that peer or machine.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from shlex import quote
 from typing import Final, Literal

@@ -1,7 +1,5 @@
 """Faults about peers that are down, or that run but do not work as they should."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from peer.base.reports.node_status import DOWN_WORDS

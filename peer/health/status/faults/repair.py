@@ -1,7 +1,5 @@
 """Faults about data that Atoll moves or repairs by itself."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from peer.base.words import counted, with_verb

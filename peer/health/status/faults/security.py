@@ -1,7 +1,5 @@
 """Faults about master keys, the cluster key and TLS certificates."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from peer.base.remedies import SERVICE_CONFIG

@@ -1,7 +1,5 @@
 """Faults about restores and webhooks. They name no bucket, because users with few rights see them, too."""
 
-from __future__ import annotations
-
 from peer.base.times import iso_time
 from peer.base.words import counted
 from peer.health.status.faults.advice import Advice

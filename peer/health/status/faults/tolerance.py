@@ -1,7 +1,5 @@
 """Faults about too few peers, copies or machines to survive a failure."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from shlex import quote
 from typing import Final

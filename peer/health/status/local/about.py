@@ -5,8 +5,6 @@ Other peers poll this report, and all of cluster status is computed from it. `ab
 keys are part of the protocol between peers, and their type, `Report`, documents them. "Rows" are the metadata database.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import time

@@ -1,7 +1,5 @@
 """Tracks the peers that are about to join the ring, so that status does not advise adding machines that are on their way."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable
 from typing import Final

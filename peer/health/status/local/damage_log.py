@@ -4,8 +4,6 @@ Repair fixes each case within seconds, so without this log nobody would notice t
 peer's journal (`timeline.reporter`) watches the counters of damage, and calls `note` when one has grown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final

@@ -4,8 +4,6 @@ A running process keeps what it has loaded, so only a new process reveals this. 
 files that it depends on has changed.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Lists this machine's network interfaces and addresses (Linux only), and finds the one at which others reach this peer."""
 
-from __future__ import annotations
-
 import fcntl
 import ipaddress
 import re

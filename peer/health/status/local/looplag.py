@@ -6,8 +6,6 @@ thread was itself late by more than half as much, the loop is not the cause: the
 machine that was suspended or overloaded).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import sys

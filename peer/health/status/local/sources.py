@@ -3,8 +3,6 @@
 This module has no logic.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 `SpaceReport` and `ContentReport` explain the keys.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection
 from functools import cache

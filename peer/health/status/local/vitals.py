@@ -6,8 +6,6 @@ peers ask a slow, read-only or blocked peer last, or not at all. If it answers, 
 The flags `idle` and `waking` are not faults. They let requests wait for a disk that spins up (`peer.replication.spinup`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

@@ -1,7 +1,5 @@
 """Distinguishes this machine's addresses on a VPN from those on its LAN, by the names of their interfaces."""
 
-from __future__ import annotations
-
 from peer.health.status.local.interface import is_virtual, stable_addresses
 
 

@@ -3,8 +3,6 @@
 In the result, `holds` shows whether a member has a head, copy or fragment. It is None if the member is dead or silent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
 from atoll.errors import NotFound, invalid_argument

@@ -1,7 +1,5 @@
 """Adds an outlook to the plan of a ring change: how full the peers will be, and how many may then fail. No I/O."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING
 

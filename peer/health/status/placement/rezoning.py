@@ -9,8 +9,6 @@ ZONE-3  Zones are corrected only while every member accepts writes, and only if 
     the peer does not try again.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from shlex import quote
 from typing import Protocol

@@ -5,8 +5,6 @@ the plan: how many partitions and bytes would move, and an outlook with warnings
 proposes the change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Final
 

@@ -1,7 +1,5 @@
 """Builds the answer of /v1/cluster/ring: the owners of each partition, and where data has yet to move."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from collections.abc import Iterable, Sequence
 

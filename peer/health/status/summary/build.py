@@ -1,7 +1,5 @@
 """Puts the summary together, under the field names of the API: `told` is the subtitle, and `look` a severity."""
 
-from __future__ import annotations
-
 from peer.base.reports.records import Summary
 from peer.health.status.summary import questions, todo
 from peer.health.status.summary.facts import Facts

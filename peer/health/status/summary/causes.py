@@ -1,7 +1,5 @@
 """Names the cluster's faults in a few words each, for the title and the subtitle: "/mnt/disk2 on nas-1 is full"."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import Final, NamedTuple
 

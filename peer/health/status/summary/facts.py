@@ -1,7 +1,5 @@
 """All that the summary is made from, and the conclusions that several of its parts need."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from functools import cached_property

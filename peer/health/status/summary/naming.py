@@ -1,7 +1,5 @@
 """Names peers as an operator knows them. Under `atoll serve`, that is by their disks and machines."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from peer.base.reports.records import ClusterFacts, Node

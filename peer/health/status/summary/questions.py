@@ -5,8 +5,6 @@ Each function tests its cases from the worst to the best, and the first that app
 is known to have all its copies. The cluster's `redundancy` is `whole` if every object has all its copies.
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from peer.base.bandwidths import bandwidth_text

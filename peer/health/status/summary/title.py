@@ -1,7 +1,5 @@
 """Chooses the title, such as "Working, but nas-2 is down", and writes the subtitle, the sentences that follow it."""
 
-from __future__ import annotations
-
 import re
 from typing import Final, NamedTuple
 

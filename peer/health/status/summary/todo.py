@@ -4,8 +4,6 @@ A fault has advice of its own, or else the usual remedy of its code. Codes that 
 with `steps` was worked out for the cluster's present state, so it may hide the remedies of the faults that follow from it.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from peer.base.remedies import BY_ITSELF, resume_repair

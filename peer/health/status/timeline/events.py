@@ -15,8 +15,6 @@ While there are clients, one task polls the cluster for all of them. Each client
 A client that reads nothing is disconnected like any other stalled client (`peer.gateway.http.bodies`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -12,8 +12,6 @@ GROW-3  Every peer reports its samples, and stores those of the others with its 
     counts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from statistics import median_low
 from typing import NoReturn

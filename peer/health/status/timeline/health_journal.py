@@ -6,8 +6,6 @@ Only the living member with the lowest id does this, because each check polls al
 the same entries. If the network is partitioned, each side has one such member.
 """
 
-from __future__ import annotations
-
 from typing import NoReturn
 
 from peer.base.jobs.loops import every

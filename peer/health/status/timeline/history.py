@@ -11,8 +11,6 @@ HIST-3  If several keepers have a sample of the same slot, the one that covers t
 Every peer gives clients the same samples: first those of the whole hour, then each new one as an event.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import Collection, Iterable, Mapping

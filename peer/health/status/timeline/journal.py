@@ -7,8 +7,6 @@ The log of a process has more details. The journal has only the important events
 it. Answers come from memory. The entries are also stored for the next start, when the disk is written anyway (NOTE-1).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import islice

@@ -4,8 +4,6 @@ The interval is the difference between the peer's own uptimes in two reports, so
 rate.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Mapping
 

@@ -4,8 +4,6 @@ An entry sums up the repairs since the previous one. The first entries follow wi
 entries become rarer, so that they do not push everything else out of the journal.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from atoll.base.backoff import Backoff

@@ -5,8 +5,6 @@ comparing the peer's status report with the previous one, once a second while th
 are two entries, so that a reader sees how long it lasted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import NoReturn
 

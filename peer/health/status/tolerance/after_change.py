@@ -1,7 +1,5 @@
 """Describes which failures the cluster will survive after a change of the ring, for the plan that the operator sees."""
 
-from __future__ import annotations
-
 from peer.health.status.members import Snapshot
 from peer.health.status.tolerance import links, planned
 from peer.health.status.tolerance.zones import RealZonesEpoch

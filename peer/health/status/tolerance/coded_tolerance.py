@@ -4,8 +4,6 @@ Metadata and small chunks are not coded, but stored as copies. While fragments a
 the data really is, so no tolerance is promised.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from peer.health.status.members import Snapshot

@@ -1,7 +1,5 @@
 """Finds the faults of a cluster that uses erasure coding, for `atoll status`."""
 
-from __future__ import annotations
-
 from functools import cached_property
 
 from peer.base.erasure import PLAIN

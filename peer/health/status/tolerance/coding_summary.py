@@ -1,7 +1,5 @@
 """Builds the part `coding` of the API's cluster status: the space, the safety and the progress of erasure coding."""
 
-from __future__ import annotations
-
 from peer.base.reports.node_status import CAUTION, FINE, URGENT
 from peer.base.reports.records import Coding, Severity
 from peer.base.words import counted

@@ -3,8 +3,6 @@
 Where status groups the peers by machine, all links between two machines are reported as one.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable
 from statistics import mean

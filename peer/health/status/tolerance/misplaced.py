@@ -7,8 +7,6 @@ are two reasons to doubt that:
 - A member has missed a write, and the record of that is lost.
 """
 
-from __future__ import annotations
-
 from peer.health.status.member_states import MemberStates
 from peer.replication.agreement.epochs import tag_of
 

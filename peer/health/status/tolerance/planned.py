@@ -3,8 +3,6 @@
 `wanted` is the ring after the change. The members in `dead` are down now, and are assumed to stay down.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from peer.base.words import counted, with_verb

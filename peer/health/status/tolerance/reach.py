@@ -10,8 +10,6 @@ REACH-2  Missing information is read pessimistically. A member behind a cut link
 REACH-3  A link that loses packets of full size is cut in both directions, because requests and replies can both be large.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final, NamedTuple
 

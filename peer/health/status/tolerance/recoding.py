@@ -5,8 +5,6 @@ for both, and reports the totals. The ring is `unsettled` until all members have
 left.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from atoll.base.uncoded import CODER_WAITS

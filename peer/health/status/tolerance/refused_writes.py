@@ -4,8 +4,6 @@ Every write stores metadata, which needs a majority of the owners. A large objec
 may store them in place of owners.
 """
 
-from __future__ import annotations
-
 from typing import Literal
 
 from peer.health.status.members import Snapshot

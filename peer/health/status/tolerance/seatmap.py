@@ -4,8 +4,6 @@ Status asks about failures far more often than the ring changes. So partitions w
 for each epoch, and each question checks the groups instead of thousands of partitions.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from functools import cached_property, lru_cache, partial

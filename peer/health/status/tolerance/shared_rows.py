@@ -5,8 +5,6 @@ at once. Members share a disk if they keep their metadata databases (their *rows
 if their data directories are on it.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from peer.base.reports.records import Reason

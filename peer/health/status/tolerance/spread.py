@@ -5,8 +5,6 @@ partitions. So this module checks every distinct set of owners. Two functions at
 losses.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple

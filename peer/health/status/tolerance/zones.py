@@ -11,8 +11,6 @@ ZONE-2  Two supervisors that report the same name are two machines, unless they 
     operator gave them that name on purpose.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, fields, replace
 from functools import cached_property

@@ -4,8 +4,6 @@ A partition is **full** if all its owners and holders are known to have their da
 owners or without enough fragments, and **degraded** otherwise.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable
 

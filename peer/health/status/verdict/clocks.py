@@ -4,8 +4,6 @@ A clock is *skewed* if it differs from the median of all machines (the ring's zo
 clock has jumped. It then distrusts the new time for a while, and reports how many seconds of that wait are left.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from peer.base.reports.node_status import is_skewed

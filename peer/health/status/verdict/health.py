@@ -4,8 +4,6 @@ The `rules` find each fault by itself. This module runs them, and then adds the 
 once. The verdict never claims more health than is known: a member that might lack copies counts as lacking them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ Such a peer still stores copies, but cannot serve these buckets. So the peers th
 which limits how many failures the cluster tolerates.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from peer.health.status.faults.fault import Case, Fault

@@ -3,8 +3,6 @@
 During a ring change, only a partition's old owners are sure to have its data.
 """
 
-from __future__ import annotations
-
 from shlex import join
 
 from peer.base.reports.steps import Step

@@ -3,8 +3,6 @@
 A worker on each peer searches for such objects (`peer.objects.damage_search`), and adds them to a replicated list.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Iterable
 

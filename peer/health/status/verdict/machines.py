@@ -1,7 +1,5 @@
 """Presents status by machine: each machine's state, the faults that its peers share, and who joins or leaves."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 

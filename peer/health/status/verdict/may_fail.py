@@ -7,8 +7,6 @@ for certain when one disk has stopped, so the other may go on alone. After each 
 their data, so that neither goes on with stale data.
 """
 
-from __future__ import annotations
-
 from peer.base.reports.steps import Step
 from peer.health.status.capacity.shortage import steps_for_room
 from peer.health.status.faults.advice import advice

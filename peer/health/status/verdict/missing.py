@@ -5,8 +5,6 @@ data is unreachable, replacing is no option, because a missing disk may have the
 without a majority. Then there is one plan for all outages, in which the steps that lose data come last (ADVICE-2).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from peer.base.reports.node_status import DISK_CODES

@@ -1,7 +1,5 @@
 """Chooses the steps that bring back, replace or remove one missing machine or disk. No I/O."""
 
-from __future__ import annotations
-
 from shlex import join
 
 from peer.base.reports.steps import Step

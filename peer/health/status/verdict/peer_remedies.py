@@ -1,7 +1,5 @@
 """Chooses the remedies that tell an operator how to bring back, remove or add peers."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from shlex import quote
 

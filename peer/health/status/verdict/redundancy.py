@@ -8,8 +8,6 @@ sentence gives only a share. Under an erasure code it gives none, because each c
 A *mover* is a peer that merges or fetches partitions.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Mapping
 from math import ceil

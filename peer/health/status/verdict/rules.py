@@ -4,8 +4,6 @@ The table in which a rule stands decides whether its faults are reasons or warni
 in which status shows the faults. The wording is in `faults`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Final
 

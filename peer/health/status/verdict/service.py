@@ -5,8 +5,6 @@ then applies the rule (`failing_requests`) to these reports. The share of failed
 kind of request may always fail among many that work.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal

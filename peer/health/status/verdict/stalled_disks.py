@@ -8,8 +8,6 @@ The step "revive" stops Atoll, checks the disk and mounts it again. "clone" copi
 up.
 """
 
-from __future__ import annotations
-
 from peer.base.reports.report import Report
 from peer.base.reports.steps import Step
 from peer.health.status.disks import UNPLUG_REMARK

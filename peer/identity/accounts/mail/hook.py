@@ -4,8 +4,6 @@ Both get the JSON `{"user": ..., "phone": ..., "code": ...}`: the URL in a POST,
 Arguments would be visible to every user of the machine.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

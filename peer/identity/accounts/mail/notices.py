@@ -6,8 +6,6 @@ MAIL-2  No request waits for these mails, and neither its answer nor its sender'
     They share no count and no queue with the mails that people need to sign in.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Sends mails and codes in the background, so that no response waits for them, or reveals them by its timing."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Coroutine

@@ -1,7 +1,5 @@
 """Sends mails through the operators' mail server."""
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import socket

@@ -1,7 +1,5 @@
 """The texts of all mails."""
 
-from __future__ import annotations
-
 import math
 from typing import Final, NamedTuple
 from urllib.parse import quote, urlsplit

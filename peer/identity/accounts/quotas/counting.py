@@ -3,8 +3,6 @@
 Afterwards each commit updates the sums, so the worker idles.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

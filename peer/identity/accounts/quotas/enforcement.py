@@ -17,8 +17,6 @@ several requests. A block is smaller near the limit. A coordinator releases the 
 finds no space, or when it has not used the block for IDLE_S.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import OrderedDict, deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence

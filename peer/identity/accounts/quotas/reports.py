@@ -1,7 +1,5 @@
 """What tenants, users and buckets hold, with their limits, for display."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from functools import reduce
 from typing import Final, NamedTuple

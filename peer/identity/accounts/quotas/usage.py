@@ -10,8 +10,6 @@ USAGE-2  If another member turns out to be silent or to lack rows, all peers are
 USAGE-3  While the ring changes, the old owners count.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from typing import Final, NamedTuple
 

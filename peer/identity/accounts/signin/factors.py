@@ -8,8 +8,6 @@ FACTOR-1  Each ticket accepts TRIES codes. Within an hour, a user can try MAX_CO
     who is at a known network.
 """
 
-from __future__ import annotations
-
 import hmac
 import secrets
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Detects whether a cluster needs its first operator, and creates one at startup for unattended setups (containers)."""
 
-from __future__ import annotations
-
 import logging
 from typing import Final
 

@@ -10,8 +10,6 @@ SIGNIN-3  A link or invitation ends with the access key that made it. So does a 
     names the key as its `Issuer`, which is checked at every use.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Awaitable
 from contextlib import nullcontext, suppress

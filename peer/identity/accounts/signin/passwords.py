@@ -5,8 +5,6 @@ time, in threads of their own, and queues up to MAX_QUEUED more. Further ones ar
 not delay the peer's other work.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import threading

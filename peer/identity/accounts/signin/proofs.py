@@ -8,8 +8,6 @@ PROOF-2  A row holds an HMAC of its code under a key of the cluster. So disks re
 A *ticket* names a row for a client. Its 32 letters and digits contain the user's id and random bytes.
 """
 
-from __future__ import annotations
-
 import base64
 import binascii
 import hashlib

@@ -11,8 +11,6 @@ REGISTER-1  A registration does not reveal whether an address has an account. It
     accounts have no address where no mails can be sent.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Final
 

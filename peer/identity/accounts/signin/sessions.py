@@ -4,8 +4,6 @@ SESSION-1  A session is invalid if it was ended, was idle for `idle_s`, or is ol
     if the user's generation has changed since the password was checked (USER-2).
 """
 
-from __future__ import annotations
-
 import secrets
 from typing import Final, NamedTuple
 

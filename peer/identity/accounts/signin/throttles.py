@@ -16,8 +16,6 @@ All people behind one address count as one network. If one of them guesses at th
 for the rest of the hour there. The owner of the account can sign in from elsewhere, or ask for a new password by mail.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import math

@@ -4,8 +4,6 @@ Either way a partition has a list of destinations, its **places**, each a member
 **form** when all places have their bytes.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Sequence
 

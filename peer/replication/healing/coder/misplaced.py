@@ -8,8 +8,6 @@ CODER-1  Once `looked`, every misplaced copy or fragment with a reference is in 
     when a new reading of its rows shows none, or the epoch places them here. Between two readings its numbers are estimates.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ CODER-2  While a place is absent or refuses, nothing could be deleted, so nothin
     fill up. The exception is a chunk of an earlier code with fewer than k + f fragments, which nothing else repairs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass, field
 

@@ -7,8 +7,6 @@ Runs take turns, a few chunks each. A disk gains fragments in all its partitions
 owns: coding whole partitions in a row would need room for a partition on every disk.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from dataclasses import dataclass

@@ -9,8 +9,6 @@ FRAG-4  Misplaced bytes with references are deleted only when all places have co
 FRAG-5  Anti-entropy and hints fetch no copy for a reference that all holders confirm (`Coder.are_coded`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from itertools import islice

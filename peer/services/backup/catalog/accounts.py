@@ -12,8 +12,6 @@ in KEYS, and an entry in the index GIVEN_IDS. Such an id may be an e-mail addres
 target. So these rows are grouped: the records by user, and the index entries by shard. Each group is one key.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from typing import Any, Final, NamedTuple

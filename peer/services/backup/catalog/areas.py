@@ -3,8 +3,6 @@
 It also decides which buckets the backup covers, and maps a changed row to the key that must be copied again.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Collection, Mapping
 from typing import Final
 

@@ -7,8 +7,6 @@ A restore leaves notes in the bucket's dictionary `more` and in its rights. Once
 the state, so that a restored bucket has the same state as the original, and is not copied again.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 from collections.abc import AsyncIterator, Callable, Mapping

@@ -7,8 +7,6 @@ The backup treats each entity, such as a user or a bucket with its settings, lik
 rows. Each row is a consensus register, whose ballot begins with the time of its last write.
 """
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import AsyncIterator, Iterator, Mapping
 from typing import Any, Final

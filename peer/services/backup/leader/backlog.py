@@ -11,8 +11,6 @@ Each copy adds files to the key's folder at the target. So a key that has many f
 which limits the growth if it is overwritten constantly. A job that waits for a cooldown keeps its round open like any other.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter, deque
 from collections.abc import Awaitable, Callable, Mapping, Sequence

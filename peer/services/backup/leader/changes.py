@@ -3,8 +3,6 @@
 An object's row has only the id of its bucket, so this module keeps a map from bucket ids to names.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Final, NamedTuple

@@ -9,8 +9,6 @@ A claim is normally written once a minute while files are copied, and sooner onc
   So there is one write when the claim has passed the change, and another when the covered time has.
 """
 
-from __future__ import annotations
-
 import math
 from typing import Any, Final
 

@@ -1,7 +1,5 @@
 """The leader's task that reports finished rounds to `ClaimTracker`, and writes, stores or withdraws claims as it decides."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Awaitable, Callable

@@ -24,8 +24,6 @@ If a write or store fails, the next KeysCopied tries again. Two leaders at once 
 itself. tests/unit/services/backup/test_backup_claims.py tests these rules on random schedules.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from enum import Enum, auto
 from typing import Final, assert_never

@@ -13,8 +13,6 @@ If a key differs although it has not changed, the target has lost a file, and th
 While the backup is held (BACKUP-3), differences are expected.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from array import array

@@ -4,8 +4,6 @@ A folder is **touched** if it may have been written since it was listed. Only th
 that a listing of their area costs less.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable
 from functools import partial

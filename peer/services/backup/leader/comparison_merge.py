@@ -1,7 +1,5 @@
 """Finds the keys whose checksums differ between cluster and target, by sorting the entries of both."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from typing import Final, NamedTuple
 

@@ -1,7 +1,5 @@
 """Estimates how far a comparison is, and notices when it does not advance."""
 
-from __future__ import annotations
-
 from typing import Final
 
 from peer.base.reports.backups import ComparisonReport

@@ -10,8 +10,6 @@ A comparison lists EVERYTHING, or some areas. `plan.why` is one of:
 A comparison that fills a gap, or has found a loss, blocks new claims until it is closed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

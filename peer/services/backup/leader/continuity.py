@@ -14,8 +14,6 @@ JOURNAL-4  A new leader relies on saved journals only if it has read every membe
     further rule: if one was taken after another peer had started again, it exposes that peer as an old copy (ID-1).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from typing import Any, Final
 

@@ -19,8 +19,6 @@ COVER-3  A key that changes constantly makes all rounds inexact, which would sto
     catch-up becomes the covered time. This is a bet: a file is still missing only if it was renamed again before each copy.
 """
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ This module creates the leader's parts, passes events and actions between them a
 seconds. The leader's other tasks are `ClaimTask` and `ComparisonTasks`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

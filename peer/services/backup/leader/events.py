@@ -1,7 +1,5 @@
 """The events that a backup's leader sends to the `ClaimTracker` state machine, and the actions that it gets back."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, Final, NamedTuple
 

@@ -5,8 +5,6 @@ failure of the target or of a key is **persistent**: it is shown until a write s
 here decides whether the backup is complete.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Sequence
 from dataclasses import replace

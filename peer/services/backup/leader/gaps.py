@@ -7,8 +7,6 @@ A round **counts** if every change before it has been read from a journal, or wi
 Only the time of such a round can be claimed (CLAIM-1).
 """
 
-from __future__ import annotations
-
 from typing import Final, NamedTuple
 
 from peer.services.backup.leader import events

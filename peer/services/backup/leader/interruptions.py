@@ -5,8 +5,6 @@ that keys had only during that span. So before such a claim, the leader writes a
 time within it then warns that changes may be missing.
 """
 
-from __future__ import annotations
-
 from typing import Final
 
 from peer.base.times import SECOND_US

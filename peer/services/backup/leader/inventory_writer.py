@@ -10,8 +10,6 @@ INVENTORY-4  Pruning deletes the files that were superseded before a time, its h
     it afterwards would be too late to notice earlier losses.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import AsyncIterator, Awaitable, Callable
 

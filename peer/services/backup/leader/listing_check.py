@@ -5,8 +5,6 @@ check is the last step of a comparison: it lists the copied keys' areas again, a
 key is identified by the `Order` that copied it.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import suppress
 from typing import Final

@@ -7,8 +7,6 @@ Before it deletes anything, a run writes a mark to the target, so that pruned fi
 at a full target too. So the target has a **reserve**, a filler file that can be deleted to make room for the mark.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from functools import partial
 from typing import Any, Final, Protocol

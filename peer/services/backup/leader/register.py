@@ -6,8 +6,6 @@ leader. Without the journal positions (`cursors`), the next leader compares all 
 Other peers change the record only to request a check.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Retries the failed work of a backup's leader, with pauses that grow, and that a waiting user can cut short."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -9,8 +9,6 @@ Until they are checked, witnesses accumulate. Beyond MAX_WITNESSES they are thin
 whole time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Final
 

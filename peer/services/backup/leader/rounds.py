@@ -1,7 +1,5 @@
 """Performs a round: reads every peer's journal, queues the changed keys, and tells `ClaimTracker` how far it has read."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from typing import Final, NamedTuple
 

@@ -10,8 +10,6 @@ EXCHANGE-1  A claim holds only for the target that was compared. A copy that bro
     It reaches back to the first interruption whose marker the copy lacks.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

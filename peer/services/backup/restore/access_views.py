@@ -3,8 +3,6 @@
 The caller compares source and destination, to warn the user before a restore exposes files to more people.
 """
 
-from __future__ import annotations
-
 from peer.identity.access.places import Place
 from peer.identity.accounts.tenants import Tenants
 from peer.objects.callers import OPERATORS

@@ -12,8 +12,6 @@ The window lasts until `end` in a cluster of an old storage format. There, a buc
 and share links, which need their buckets, come last.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from typing import Final

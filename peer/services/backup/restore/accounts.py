@@ -6,8 +6,6 @@ secrets for this cluster, writes the rows, and rebuilds the indexes of names and
 With few exceptions, a row that the cluster already has is kept. The caller decides when accounts may be written.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import nullcontext
 from functools import partial

@@ -1,7 +1,5 @@
 """Handles restore steps with many entries: splits their contents, and runs a function for a few entries at a time."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 from collections.abc import Awaitable, Callable, Sequence

@@ -15,8 +15,6 @@ A full restore tracks each bucket with FULL_RESTORE_MARK in `Bucket.more`, whose
     a time  The bucket has all its objects, from a backup that was complete up to this time. The next run can skip it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from typing import Final

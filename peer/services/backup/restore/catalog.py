@@ -6,8 +6,6 @@ For one bucket, the command sends `readers`, `bucket`, the objects, `bucket-done
 then the accounts and every bucket with `note.everything` set, and then `end`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial

@@ -4,8 +4,6 @@ If the restored bucket has another name or tenant than the saved one, it is a pr
 lifecycle rules and notifications, which were meant for the original.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import replace

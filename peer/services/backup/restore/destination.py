@@ -4,8 +4,6 @@
 the users of another tenant unasked (CATALOG-3), and encrypted objects must not be stored unencrypted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 
 from atoll.errors import Conflict, NotFound

@@ -7,8 +7,6 @@ Each run sends a snapshot of the target, which the row keeps for the takeover (T
 while the backup has changes that no run has finished restoring.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from msgspec import UNSET

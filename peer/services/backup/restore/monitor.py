@@ -4,8 +4,6 @@ The restore command writes a heartbeat row every few seconds, and the peers that
 the heartbeats by its own monotonic clock, so no wall clock is involved. A cluster that never had a restore does not poll.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math

@@ -11,8 +11,6 @@ cluster's and the tenant's ids. A restored tenant keeps its tenant id, but gets 
     FORMER      only in a restored bucket: the JSON of [translated PRINCIPALS, original CLUSTER, original PRINCIPALS]
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 from collections.abc import AsyncGenerator, Mapping

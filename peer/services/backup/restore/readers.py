@@ -9,8 +9,6 @@ CATALOG-3  A restore does not widen read access without asking. A reader is new 
     receives objects only if the restore names that tenant.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from dataclasses import replace

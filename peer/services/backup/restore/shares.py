@@ -4,8 +4,6 @@ They refer to the bucket by id, and a restored bucket has a new id, so they stay
 create each of them again. Both are `Link` records: a share has a recipient (`link.to`), and a public link has none.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Final
 

@@ -7,8 +7,6 @@ types; the client builds the same JSON by itself.
 The docstrings of the classes are published in the OpenAPI document.
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Any, Final, Literal
 
 from msgspec import UNSET, Meta, Struct, UnsetType, field

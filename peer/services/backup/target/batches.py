@@ -8,8 +8,6 @@ BATCH-1  A file gets its final name only after its own fsync, and its put return
 BATCH-2  A batch waits only while all its writers expect more files, and at most MAX_WAIT_S. A lone writer never waits.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import AbstractAsyncContextManager, suppress

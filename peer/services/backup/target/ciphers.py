@@ -5,8 +5,6 @@ private key, which age calls an identity, is needed only to restore. No error me
 may have given a private one by mistake.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import io

@@ -1,7 +1,5 @@
 """Claims: the control files that say up to when a backup is complete (BACKUP-1), and what it leaves out."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple

@@ -1,7 +1,5 @@
 """Lists, decodes and deletes the control files in `.atoll/` at a target. `marks` describes them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator
 from typing import Final

@@ -1,7 +1,5 @@
 """Creates a backup in an empty place, or makes this cluster the writer of an existing one."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import Callable

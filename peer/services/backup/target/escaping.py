@@ -9,8 +9,6 @@ ESCAPE-2  Atoll 0.12 skips escaped names, so it must not trust a claim (the file
     restore by 0.12 then sees no bucket as covered: it restores what it finds, warns, and exits with 7.
 """
 
-from __future__ import annotations
-
 import asyncio
 import builtins
 import re

@@ -4,8 +4,6 @@ This exists for speed: the pyrage library needs a thread for each stream, and ov
 pyrage still handles SSH keys, decrypts large files, and says what is wrong with a file.
 """
 
-from __future__ import annotations
-
 import base64
 import hmac
 import secrets

@@ -12,8 +12,6 @@ A disk can hang, so all system calls run in threads, with a deadline. An ExitSta
 of an operation, and is closed in that thread, too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import builtins
 import errno

@@ -7,8 +7,6 @@ the folders' inodes, their entries, and the files' inodes.
 Without room for the scratch file it sorts fewer folders at a time, which is only slower.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -5,8 +5,6 @@ FOLDER-2  Pruning may be interrupted after any file. States at or after the hori
     lose a version, but never shows a wrong one, because the files of a slot are deleted oldest first.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable
 from itertools import chain
 from typing import NamedTuple

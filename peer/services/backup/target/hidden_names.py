@@ -10,8 +10,6 @@ HIDDEN-1  No name at the target, and no byte outside its age files, tells anythi
 HIDDEN-2  The salt of such a backup never changes. Every record holds it, so a restore needs no other copy.
 """
 
-from __future__ import annotations
-
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from functools import lru_cache
 from typing import Final

@@ -1,7 +1,5 @@
 """Reads the **identity** of a target: a text that changes if the target is exchanged for a copy (EXCHANGE-1)."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path

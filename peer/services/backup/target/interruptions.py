@@ -3,8 +3,6 @@
 The backup may lack changes from such a span, so a restore to a time within it warns the user.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator
 from typing import Final, NamedTuple

@@ -7,8 +7,6 @@ The inventory holds only parts of file names, so it is not encrypted, and the cl
 It is gzipped text, and is always streamed.
 """
 
-from __future__ import annotations
-
 import re
 import zlib
 from collections.abc import AsyncIterator, Iterator

@@ -14,8 +14,6 @@ INVENTORY-2  An inventory is **stale** once the pruned time has reached the time
     about files from before the pruned time.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence

@@ -6,8 +6,6 @@ version: that time normally equals the version's modification.
 All answers must agree with those of the class `Listing`, which holds short listings in memory (WINDOW-1).
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import sqlite3

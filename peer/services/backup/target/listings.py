@@ -8,8 +8,6 @@ WINDOW-1  A listing gives the same answers in memory and on disk. A slot can be 
     slots never share a content. A content without a record is in no slot, so a window may lack it.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path

@@ -12,8 +12,6 @@ the backup and adding it again, for example to shorten the keep period (BACKUP-2
 marks are never modified; a change adds a new file.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from itertools import pairwise

@@ -10,8 +10,6 @@ FILENAME-2  A name has at most 414 bytes. With 64 for the address's prefix, that
 FILENAME-3  A name belongs to the backup only if this module would write it exactly so. No other file is read or deleted.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from datetime import datetime, timedelta

@@ -1,7 +1,5 @@
 """Creates the `Store` for the address of a backup's target: a local folder or an S3 bucket."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING

@@ -4,8 +4,6 @@ Callers then read them in any order and in parallel, without a seek. Nothing is 
 does that. The functions are blocking generators, which yield after each file so that the caller can keep a deadline.
 """
 
-from __future__ import annotations
-
 import os
 import stat
 import sys

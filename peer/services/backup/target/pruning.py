@@ -1,7 +1,5 @@
 """Deletes files that are older than the keep period, after recording at the target that it did so."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import pairwise

@@ -3,8 +3,6 @@
 A recording only saves time. If the disk has no room for it, its reader gets a new listing.
 """
 
-from __future__ import annotations
-
 import logging
 import zlib
 from collections.abc import AsyncIterator, Callable

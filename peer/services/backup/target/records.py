@@ -4,8 +4,6 @@ A record is a small JSON file. Its name carries the size and hash of record and 
 functions can verify them without the private key. The `read_` functions also decrypt, and verify the result.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import AsyncIterator

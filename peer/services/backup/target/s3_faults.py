@@ -3,8 +3,6 @@
 Stores differ in their error codes, and some give the cause only in the message, so both are matched.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re

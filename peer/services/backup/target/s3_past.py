@@ -6,8 +6,6 @@ ASITWAS-1  What the backup was at a time depends only on the times that S3 gives
     ignored, because an attacker can choose them.
 """
 
-from __future__ import annotations
-
 import builtins
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable
 from contextlib import aclosing

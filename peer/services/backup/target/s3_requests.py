@@ -4,8 +4,6 @@ It uses only the credentials that it is given, never those of the environment. I
 so that the caller's `Sockets` function can check every address that it connects to.
 """
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hashlib

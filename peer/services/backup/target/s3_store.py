@@ -4,8 +4,6 @@ The service must support put, get, delete, ListObjectsV2 and multipart uploads. 
 requests. They fail with `Fault`, which each public method turns into a TargetError.
 """
 
-from __future__ import annotations
-
 import asyncio
 import builtins
 import shutil

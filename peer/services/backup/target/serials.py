@@ -6,8 +6,6 @@ Serials are spread over folders by number. Old ones are deleted, and a store wit
 each, so listing a single folder would become slower and slower.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from typing import Final, NamedTuple

@@ -13,8 +13,6 @@ The last serial is cheap to read, but cannot replace a snapshot: an idle cluster
 for up to a minute before it does.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated
 

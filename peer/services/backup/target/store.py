@@ -1,7 +1,5 @@
 """The storage interface of a target, its address, and its errors."""
 
-from __future__ import annotations
-
 import builtins
 import posixpath
 import re

@@ -1,7 +1,5 @@
 """Accounts over HTTP, on real peers: registering, signing in, sessions."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Zip archives over HTTP: which objects and names are in them, and how a client notices an incomplete one."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import io

@@ -1,7 +1,5 @@
 """The audit log and the journal tell people who did what, and name no file of another tenant."""
 
-from __future__ import annotations
-
 import json
 import secrets
 from typing import Any

@@ -1,7 +1,5 @@
 """Faulty clients on raw sockets: short bodies, lost connections, bytes that are not HTTP. None of them changes anything."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

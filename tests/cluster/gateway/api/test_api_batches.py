@@ -1,7 +1,5 @@
 """Batches of puts and gets on three real peers: each object is treated as in a single request (MANY-1, MANY-2)."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

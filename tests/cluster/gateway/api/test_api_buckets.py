@@ -1,7 +1,5 @@
 """Buckets over HTTP, on three real peers."""
 
-from __future__ import annotations
-
 import json
 import re
 from concurrent.futures import ThreadPoolExecutor

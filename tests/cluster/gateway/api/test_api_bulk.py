@@ -1,7 +1,5 @@
 """POST /v1/buckets/{bucket}/delete, on three real peers."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

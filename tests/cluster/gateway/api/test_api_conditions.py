@@ -1,7 +1,5 @@
 """Ranges and conditional requests over HTTP, on three real peers."""
 
-from __future__ import annotations
-
 import email.utils
 import os
 import time

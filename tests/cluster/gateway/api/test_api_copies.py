@@ -1,7 +1,5 @@
 """POST /v1/buckets/{bucket}/copy and /move, on three real peers."""
 
-from __future__ import annotations
-
 import json
 import os
 from typing import Any

@@ -1,7 +1,5 @@
 """An object's details as JSON, and Markdown as a tree."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import hashlib

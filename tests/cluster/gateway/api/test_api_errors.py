@@ -1,7 +1,5 @@
 """Credentials, unknown paths and methods, and the form of errors."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

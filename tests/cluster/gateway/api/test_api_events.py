@@ -1,7 +1,5 @@
 """GET /v1/events: the first events of a stream, the events that changes cause, and the bounds on clients and memory."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import signal

@@ -1,7 +1,5 @@
 """Goal: the examples in docs/reference/ work as they are written, and print what the pages show."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

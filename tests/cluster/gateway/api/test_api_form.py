@@ -1,7 +1,5 @@
 """Uploads by HTML form: with curl, and with malformed forms."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hashlib

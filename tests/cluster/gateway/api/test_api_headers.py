@@ -1,7 +1,5 @@
 """HTTP headers and metadata kept with objects: curl and both Python clients get back what they stored."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import hashlib

@@ -1,7 +1,5 @@
 """Share links that are changed, follow a rename (GUEST-5, GUEST-6), and show guests a folder in order."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

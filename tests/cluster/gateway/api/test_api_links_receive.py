@@ -1,7 +1,5 @@
 """Links that receive files (DROP-1 to DROP-3), over HTTP."""
 
-from __future__ import annotations
-
 import base64
 import http.client
 import json

@@ -1,7 +1,5 @@
 """Listings over HTTP, compared with a model that sorts a set of keys."""
 
-from __future__ import annotations
-
 import itertools
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any

@@ -1,7 +1,5 @@
 """Moves at live peers. tests/unit/services/moves has their schedules."""
 
-from __future__ import annotations
-
 import json
 import secrets
 from concurrent.futures import ThreadPoolExecutor

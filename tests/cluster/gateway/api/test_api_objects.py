@@ -1,7 +1,5 @@
 """Objects over HTTP, on three real peers: bytes, sizes, keys, metadata."""
 
-from __future__ import annotations
-
 import os
 import re
 import socket

@@ -1,7 +1,5 @@
 """openapi.json agrees with the server: it has the same routes, and live answers match its schemas strictly."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,8 +1,6 @@
 """/v1/users, /v1/tenants and /v1/keys through several peers: their effects, the rights that they need, and documented
 answers."""
 
-from __future__ import annotations
-
 import secrets
 import socket
 from typing import Any

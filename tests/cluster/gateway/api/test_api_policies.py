@@ -1,7 +1,5 @@
 """/v1/policies and /v1/groups, and the policies of users, keys and links, through several peers."""
 
-from __future__ import annotations
-
 import json
 import secrets
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """What the API says of public buckets and objects, of the use by user, and invitations; and who is told."""
 
-from __future__ import annotations
-
 import json
 import secrets
 import urllib.error

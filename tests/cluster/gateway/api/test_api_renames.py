@@ -1,7 +1,5 @@
 """`POST /v1/buckets/{bucket}/move` with `rename`, on three real peers."""
 
-from __future__ import annotations
-
 import base64
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """`POST /v1/buckets/{bucket}/rewind` and listings with `at`, on three real peers."""
 
-from __future__ import annotations
-
 import base64
 import json
 from concurrent.futures import ThreadPoolExecutor

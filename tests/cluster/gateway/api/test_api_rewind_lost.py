@@ -1,7 +1,5 @@
 """Rewinds and listings with `at` after old versions were removed for good (PAST-2, REWIND-5)."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.api.rewinds import Drive, now, told

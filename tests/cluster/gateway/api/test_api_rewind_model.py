@@ -1,7 +1,5 @@
 """Random histories with rewinds, against a model that remembers every state of the bucket."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 from typing import Any

@@ -1,7 +1,5 @@
 """What a rewind costs against copying the same keys within the cluster (docs/benchmarks.md)."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable, Iterator

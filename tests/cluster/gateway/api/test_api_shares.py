@@ -1,7 +1,5 @@
 """Share links over HTTP: what a link opens, who may use it, and when it ends."""
 
-from __future__ import annotations
-
 import base64
 import io
 import json

@@ -1,7 +1,5 @@
 """Shares with users and groups: their records and routes. What they allow is tested with the gate."""
 
-from __future__ import annotations
-
 import json
 import secrets
 from dataclasses import dataclass

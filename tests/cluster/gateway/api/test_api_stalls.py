@@ -1,7 +1,5 @@
 """Clients that stall: the real server with short limits, on a stand-in for the object store."""
 
-from __future__ import annotations
-
 import asyncio
 import http.client
 import json

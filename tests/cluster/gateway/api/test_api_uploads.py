@@ -1,7 +1,5 @@
 """/v1/buckets/{bucket}/uploads, on three real peers."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """Storage use and quotas over HTTP, on real peers."""
 
-from __future__ import annotations
-
 import json
 import secrets
 from typing import Any

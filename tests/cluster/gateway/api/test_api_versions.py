@@ -1,7 +1,5 @@
 """Versions and tags of objects over HTTP, on three real peers."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.cluster.world import ClusterWorld

@@ -1,7 +1,5 @@
 """Zip archives: other programs can read them, and every file system can keep their names."""
 
-from __future__ import annotations
-
 import io
 import re
 import subprocess

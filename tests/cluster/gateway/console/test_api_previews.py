@@ -1,7 +1,5 @@
 """`?preview=` at objects, signed addresses and share links."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import struct

@@ -1,7 +1,5 @@
 """The queue, the cache and the child processes that make previews."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import io

@@ -1,7 +1,5 @@
 """Previews of HEIC pictures and videos, made by confined workers."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gzip

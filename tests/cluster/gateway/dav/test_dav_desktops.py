@@ -1,7 +1,5 @@
 """Imitations of what Finder, Windows and Office send. They follow other servers' logs and documents, not runs of our own."""
 
-from __future__ import annotations
-
 import itertools
 import os
 from urllib.parse import quote, unquote

@@ -1,7 +1,5 @@
 """Where Apache, wsgidav and rclone agree about a request, Atoll does the same, or DELIBERATE says why not."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """The features of buckets hold through WebDAV."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

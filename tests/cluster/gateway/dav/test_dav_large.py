@@ -1,7 +1,5 @@
 """Large files through WebDAV."""
 
-from __future__ import annotations
-
 from itertools import chain, repeat
 
 import pytest

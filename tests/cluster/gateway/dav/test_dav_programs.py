@@ -1,7 +1,5 @@
 """litmus passes, and rclone, davfs2 and gvfs copy a tree in, rename it and read it back while a peer dies."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import re

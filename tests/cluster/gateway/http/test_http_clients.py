@@ -1,7 +1,5 @@
 """Clients and proxies that do not retry keep their connections, and are understood."""
 
-from __future__ import annotations
-
 import http.client
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """A client gets its last answer even if invalid input or queued requests follow (RFC 9112, 9.6)."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import socket

@@ -1,7 +1,5 @@
 """What a peer believes of X-Forwarded-For and X-Forwarded-Proto, and where that counts."""
 
-from __future__ import annotations
-
 import base64
 import http.client
 import json

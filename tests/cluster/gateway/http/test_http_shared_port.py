@@ -1,7 +1,5 @@
 """Goal: servers that share a listening socket leave its connections to the fittest of them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

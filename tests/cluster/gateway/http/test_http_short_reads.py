@@ -1,7 +1,5 @@
 """What `ShortReads` needs of an event loop beyond asyncio's documentation. A new loop that differs fails here."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

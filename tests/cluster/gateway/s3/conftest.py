@@ -1,7 +1,5 @@
 """Clients and buckets of the shared cluster."""
 
-from __future__ import annotations
-
 import itertools
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Browsers and buckets: requests from pages of other sites (CORS), and uploads from HTML forms."""
 
-from __future__ import annotations
-
 import base64
 import http.client
 import itertools

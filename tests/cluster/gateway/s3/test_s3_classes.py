@@ -1,7 +1,5 @@
 """Storage classes are labels: what sets them, what shows them, what keeps them, and what is refused."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime
 from functools import partial

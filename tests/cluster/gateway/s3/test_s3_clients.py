@@ -1,7 +1,5 @@
 """Stock S3 clients with their default settings: over HTTP and HTTPS, with a code, at any peer, and while peers die."""
 
-from __future__ import annotations
-
 import http.client
 import io
 import json

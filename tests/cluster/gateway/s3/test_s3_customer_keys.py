@@ -1,7 +1,5 @@
 """SSE-C as S3 clients use it: objects, parts and copies under keys that the clients send."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import hashlib

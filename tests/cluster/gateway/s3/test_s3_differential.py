@@ -1,7 +1,5 @@
 """Where MinIO and SeaweedFS agree about a request, Atoll does the same, or `deliberate.TABLE` says why not."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """Encryption at rest, as S3 clients ask for it and see it in answers."""
 
-from __future__ import annotations
-
 import secrets
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """PutBucketEncryption switches a bucket's encryption on, and each refusal gives steps that work."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import re

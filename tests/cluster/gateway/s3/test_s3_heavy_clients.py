@@ -3,8 +3,6 @@
 `make clients` installs them; without it they are skipped. A test of the normal suite has each peculiarity of their requests.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

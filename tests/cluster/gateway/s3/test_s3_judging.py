@@ -1,7 +1,5 @@
 """Policies and ACLs judge what a request really does (ACCESS-2, ACCESS-3)."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from functools import partial

@@ -1,7 +1,5 @@
 """Object lock through boto3: a locked version stays until its date, or until it is released."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime, timedelta
 from typing import Any

@@ -1,7 +1,5 @@
 """Notifications configured through S3, the HTTP API and the command line, and the events that a webhook receives."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Objects through boto3 with default settings."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import random

@@ -1,7 +1,5 @@
 """The tables of S3's operations and members in docs/internals/s3.md, held against botocore's model and a live peer."""
 
-from __future__ import annotations
-
 import json
 import secrets
 from pathlib import Path

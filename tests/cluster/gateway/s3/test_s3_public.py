@@ -1,7 +1,5 @@
 """Access by others to a bucket: policies, ACLs, and the settings that block them."""
 
-from __future__ import annotations
-
 import itertools
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Requests that real programs send, and mistakes of clients: which operation they select, and what they are answered."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import http.client

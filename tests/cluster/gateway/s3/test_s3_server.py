@@ -1,7 +1,5 @@
 """The S3 port: connection limits, metrics and host names."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import urllib.request

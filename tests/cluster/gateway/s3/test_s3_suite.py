@@ -1,7 +1,5 @@
 """The lists of ceph/s3-tests, and how results are compared with them."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from http.client import HTTPConnection
 

@@ -3,8 +3,6 @@
 Every client is given a peer's address for STS and for S3, and none looks for keys at a metadata service.
 """
 
-from __future__ import annotations
-
 import base64
 import io
 import json

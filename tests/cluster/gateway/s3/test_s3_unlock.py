@@ -1,7 +1,5 @@
 """An access key with grants lifts legal holds and bypasses governance only if it was created to."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime, timedelta
 from pathlib import Path

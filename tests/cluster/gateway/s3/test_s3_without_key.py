@@ -1,7 +1,5 @@
 """What one real peer does with objects under keys of clients (SSE-C), without their key."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

@@ -1,7 +1,5 @@
 """Real machines tell a webhook, a mail server and ntfy of their faults."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

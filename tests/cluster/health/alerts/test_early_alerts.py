@@ -1,7 +1,5 @@
 """Real machines warn in time, and the advice ends the warning."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The option `--alert`, and what its webhooks get. A webhook's URL is shown nowhere."""
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import json

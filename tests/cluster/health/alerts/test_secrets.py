@@ -1,7 +1,5 @@
 """No message repeats the secret in a URL, and files with secrets may come from Windows."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from types import SimpleNamespace

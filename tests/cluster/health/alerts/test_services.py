@@ -1,7 +1,5 @@
 """Alerts at imitations of chat services, which refuse what breaks a service's rules. All requests go to loopback."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """Goal: what status says is true, and doing what it says leads back to health. See `tests.support.drill.run`."""
 
-from __future__ import annotations
-
 from typing import get_args
 
 import pytest

@@ -1,7 +1,5 @@
 """GET /metrics of live peers: who may read it, what it counts, and that clients cannot make it grow."""
 
-from __future__ import annotations
-
 import math
 import re
 import socket

@@ -1,7 +1,5 @@
 """Goal: on real peers, the figures and the journal give the true numbers of hints and read repairs."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable

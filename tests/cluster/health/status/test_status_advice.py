@@ -1,8 +1,6 @@
 """Goal: each piece of advice can be followed. A drill brings real peers into a state, does what `atoll status` prints,
 and ends healthy. A health code without a drill needs a reason."""
 
-from __future__ import annotations
-
 import os
 import re
 import secrets

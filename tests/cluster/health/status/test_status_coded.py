@@ -1,7 +1,5 @@
 """What `status`, `ring lookup`, the metrics and the check before maintenance say of real peers with a code."""
 
-from __future__ import annotations
-
 import os
 import re
 from pathlib import Path

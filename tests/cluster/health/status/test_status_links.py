@@ -1,7 +1,5 @@
 """Three machines in network namespaces, whose firewalls or switch ports drop some packets."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import time

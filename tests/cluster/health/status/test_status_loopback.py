@@ -1,7 +1,5 @@
 """Goal: a machine that listens on loopback gets a second one by doing what status says. Only then can it invite."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """Status tells a move from a rebuild, with real peers."""
 
-from __future__ import annotations
-
 import os
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing

@@ -1,7 +1,5 @@
 """What clients work out by themselves, the page does as `peer.health.status` does, and both as the peer counts."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

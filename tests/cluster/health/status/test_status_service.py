@@ -1,7 +1,5 @@
 """Goal: while clients' requests keep failing or hanging by Atoll's own fault, no peer says that all is well."""
 
-from __future__ import annotations
-
 import http.client
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The table of space with real peers: each row against known contents, and the commands that it names."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

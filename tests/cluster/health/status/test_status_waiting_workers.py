@@ -1,7 +1,5 @@
 """Commands reach the workers that wait while their peer adopts its chunks."""
 
-from __future__ import annotations
-
 from tests.support.cluster.world import ClusterWorld
 from tests.support.waiting import wait_until
 

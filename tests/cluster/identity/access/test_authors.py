@@ -1,7 +1,5 @@
 """Listings say who added a file, and users are found whatever their accents."""
 
-from __future__ import annotations
-
 import json
 import secrets
 from typing import Any

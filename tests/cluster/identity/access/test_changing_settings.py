@@ -1,7 +1,5 @@
 """Clients that do not retry see no error while a bucket's settings change through another peer."""
 
-from __future__ import annotations
-
 import json
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack

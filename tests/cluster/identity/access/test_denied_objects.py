@@ -1,7 +1,5 @@
 """What the API does with requests for many objects, of which a policy denies some."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

@@ -1,7 +1,5 @@
 """Who may do what, in one table: sender, rule of the bucket, and way in (peer/identity/access)."""
 
-from __future__ import annotations
-
 import http.client
 import json
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """What policies and temporary keys add to the cost of a request (docs/benchmarks.md)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable

@@ -6,8 +6,6 @@ get the same answer to both, without any of A's data. At the end A's data are un
 own table, so that new ones are tested, too. The viewer and the editor of a shared folder try them all as well.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import http.client

@@ -1,7 +1,5 @@
 """Rewinds, listings with `at`, renames and restores read, write and delete nothing that a sender's policies forbid."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

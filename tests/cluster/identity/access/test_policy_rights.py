@@ -1,7 +1,5 @@
 """A policy binds a request however the request is written, and with all that the request reveals."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import secrets

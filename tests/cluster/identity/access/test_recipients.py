@@ -1,7 +1,5 @@
 """The recipients of shares at live peers, with every kind of credentials. `test_isolation` tries each route."""
 
-from __future__ import annotations
-
 import io
 import json
 import secrets

@@ -1,7 +1,5 @@
 """Taking something away never leaves or widens access: the generated stories of `tests/support/accounts/removals.py`."""
 
-from __future__ import annotations
-
 import itertools
 import time
 from collections import Counter

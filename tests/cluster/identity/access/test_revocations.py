@@ -1,7 +1,5 @@
 """A revocation reaches each of three real peers, whatever it has cached."""
 
-from __future__ import annotations
-
 import signal
 import time
 from collections.abc import Iterator

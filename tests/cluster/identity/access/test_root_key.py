@@ -1,7 +1,5 @@
 """The root key is replaced, switched off, and made anew on a peer's machine."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

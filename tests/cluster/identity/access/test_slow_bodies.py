@@ -1,7 +1,5 @@
 """A request whose body comes slowly is judged by the rights that its sender has afterwards."""
 
-from __future__ import annotations
-
 import json
 from contextlib import ExitStack
 from pathlib import Path

@@ -1,8 +1,6 @@
 """The first operator of a new cluster: the peers create exactly one, although all of them try or one dies meanwhile, and no
 restart creates another."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from pathlib import Path

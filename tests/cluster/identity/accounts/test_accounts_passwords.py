@@ -1,7 +1,5 @@
 """Passwords may have any characters, and a session alone is not enough to change second factors."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import secrets

@@ -1,7 +1,5 @@
 """A revoked access key takes with it what it made for its own user."""
 
-from __future__ import annotations
-
 import json
 import secrets
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Passwords that come at once: right ones all work, and wrong ones stay limited (THROTTLE-4)."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from concurrent.futures import ThreadPoolExecutor

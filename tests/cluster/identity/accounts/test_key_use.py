@@ -1,7 +1,5 @@
 """The journal and the last use of access keys, on real peers that stop and crash."""
 
-from __future__ import annotations
-
 import base64
 import json
 from datetime import UTC, datetime

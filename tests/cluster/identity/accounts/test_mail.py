@@ -1,7 +1,5 @@
 """Mails and codes that are really delivered: through a local mail server, a command, or an HTTP address."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

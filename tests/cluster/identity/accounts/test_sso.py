@@ -1,7 +1,5 @@
 """Signing in through a provider on loopback, at real peers."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import ssl

@@ -1,7 +1,5 @@
 """The recipes of docs/sso.md, run as they are written against a real Keycloak."""
 
-from __future__ import annotations
-
 import html
 import json
 import os

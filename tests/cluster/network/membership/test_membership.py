@@ -1,7 +1,5 @@
 """Members on real sockets: they join, fail, leave and rotate keys, and spread changes to each other."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

@@ -1,7 +1,5 @@
 """Packets from strangers and malformed input have no effect on a member."""
 
-from __future__ import annotations
-
 import os
 import random
 import socket

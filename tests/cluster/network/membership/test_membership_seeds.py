@@ -1,7 +1,5 @@
 """How a member finds others: by seeds and remembered addresses, and again after it was cut off."""
 
-from __future__ import annotations
-
 import random
 import socket
 from typing import Any

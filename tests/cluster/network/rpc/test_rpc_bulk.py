@@ -1,7 +1,5 @@
 """Bulk transfers: bytes arrive complete in both directions, with bounded memory, time and threads."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

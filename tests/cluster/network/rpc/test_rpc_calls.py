@@ -1,7 +1,5 @@
 """Calls between peers: batched frames, deadlines, back-off, overload, refusals, joining and closing."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

@@ -1,7 +1,5 @@
 """Links between peers: in the end each pair has one, after concurrent connections, replacements and failures."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The peer port on real sockets: strangers, floods, malformed frames and gossip exchanges."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import errno

@@ -1,7 +1,5 @@
 """The id of a client's request is sent with every message that the request causes, and with no others."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What the kernel tells about a connection's round trip."""
 
-from __future__ import annotations
-
 import socket
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Goal: siblings transfer payloads unsealed, over private connections only, and with all checks of the peer port."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import socket

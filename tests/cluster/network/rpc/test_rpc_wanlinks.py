@@ -1,7 +1,5 @@
 """Goal (BULK-3, BULK-6): transfers with far members take turns, and one member that hangs holds up nobody else."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections import Counter

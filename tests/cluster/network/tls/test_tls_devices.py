@@ -1,7 +1,5 @@
 """A device and a program use a server that has only its own certificate, and install nothing."""
 
-from __future__ import annotations
-
 import base64
 import ssl
 import urllib.request

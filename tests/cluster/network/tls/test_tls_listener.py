@@ -1,7 +1,5 @@
 """The TLS port on real sockets: handshakes have a deadline, and clients that speak plain HTTP get an answer."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import ssl

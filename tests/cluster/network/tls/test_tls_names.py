@@ -1,7 +1,5 @@
 """Machines that advertise IP addresses, and share a certificate for a name."""
 
-from __future__ import annotations
-
 import signal
 import socket
 from pathlib import Path

@@ -3,8 +3,6 @@
 It tries the lego that is on the PATH, of version 4 or 5.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

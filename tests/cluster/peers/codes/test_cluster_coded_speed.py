@@ -1,7 +1,5 @@
 """What a code costs in CPU time and bytes, beside copies and beside MinIO (docs/benchmarks.md)."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Real peers change the form of their data: when a coder is killed, when the ring grows, and on full disks."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Iterator

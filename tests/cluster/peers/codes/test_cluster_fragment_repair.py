@@ -1,7 +1,5 @@
 """Real peers rebuild lost and damaged fragments without an operator, and free the space of deleted ones."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 from collections.abc import Iterable, Iterator

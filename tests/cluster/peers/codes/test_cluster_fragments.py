@@ -1,7 +1,5 @@
 """Goal: what clients do with objects works as before while the ring has a code, also with a holder down."""
 
-from __future__ import annotations
-
 import json
 import random
 import signal

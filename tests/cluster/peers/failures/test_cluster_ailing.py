@@ -4,8 +4,6 @@ others go on without waiting for it, and it recovers by itself.
 The conditions are real: the kernel throttles the writes, makes the files immutable, or delays the loop's system call.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

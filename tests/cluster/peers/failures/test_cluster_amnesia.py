@@ -4,8 +4,6 @@ Every test kills peers with SIGKILL, removes or damages part of a directory, sta
 directory, and finally compares the disks. The cluster is then whole again, and the next test uses it.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """While a majority is up, S3 clients that never retry see no error, and histories stay linearizable."""
 
-from __future__ import annotations
-
 import signal
 from collections import Counter
 from collections.abc import Iterable, Iterator

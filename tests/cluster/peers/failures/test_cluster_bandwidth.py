@@ -1,7 +1,5 @@
 """The limit between machines, while a peer is away."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

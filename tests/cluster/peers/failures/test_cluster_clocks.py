@@ -1,7 +1,5 @@
 """Real peers on machines whose clocks are wrong by more than a year."""
 
-from __future__ import annotations
-
 import time
 from base64 import b64encode
 from datetime import UTC, datetime, timedelta

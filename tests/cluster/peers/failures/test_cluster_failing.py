@@ -1,7 +1,5 @@
 """A peer whose own code raises unexpected errors, as after an incompatible change of a library."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from tests import ROOT

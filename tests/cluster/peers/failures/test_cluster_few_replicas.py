@@ -3,8 +3,6 @@
 The tests follow the advice of status to its end.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """Disks that fill up: writes without space get 507, reads go on, and freed space is used again."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import sqlite3

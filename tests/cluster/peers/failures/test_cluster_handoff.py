@@ -1,7 +1,5 @@
 """Hints, workers and interrupted uploads on real peers."""
 
-from __future__ import annotations
-
 import http.client
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

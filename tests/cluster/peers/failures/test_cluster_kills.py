@@ -1,8 +1,6 @@
 """Peers that are killed, frozen and restarted during requests: no read returns wrong bytes, and no acknowledged write is
 lost."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack

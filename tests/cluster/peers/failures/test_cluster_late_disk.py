@@ -1,7 +1,5 @@
 """A disk with segments that is mounted late (schedule 10): in the meantime no peer deletes anything."""
 
-from __future__ import annotations
-
 import sqlite3
 from collections.abc import Callable
 from contextlib import closing

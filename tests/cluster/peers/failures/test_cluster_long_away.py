@@ -1,8 +1,6 @@
 """A real peer that was away for longer than hints, garbage, tombstones and perhaps its membership last: no deleted object
 comes back."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """No loop of a peer dies unseen."""
 
-from __future__ import annotations
-
 from tests.support.cluster.world import ClusterWorld
 from tests.support.faults.stumbling import STEPS
 from tests.support.waiting import wait_until

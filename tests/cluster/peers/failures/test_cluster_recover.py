@@ -1,7 +1,5 @@
 """`atoll recover` on clusters that lost their majority: it exports the objects on the disks, or lets the survivors go on."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import itertools

@@ -1,7 +1,5 @@
 """Schedules of docs/internals/testing.md that need real processes and HTTP."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor

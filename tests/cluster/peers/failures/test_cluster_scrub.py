@@ -1,7 +1,5 @@
 """Real peers find damage on their disks, report it, and repair it from other copies, while clients read."""
 
-from __future__ import annotations
-
 import os
 import sqlite3
 import time

@@ -1,7 +1,5 @@
 """SIGTERM: running requests complete, new ones go to other peers, and the process exits with 0."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import socket

@@ -5,8 +5,6 @@ names each put that was acknowledged too early. All times are of one clock: a sy
 before it was written. As a control, the check must also find syncs that are left out on purpose.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 from collections.abc import Iterator, Mapping, Sequence

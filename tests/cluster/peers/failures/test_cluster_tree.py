@@ -4,8 +4,6 @@ The tree is stored through peer 1, and peer 2 is killed. The tree is read throug
 2 returns and serves those as well. Then all peers are killed and started again, and everything is still there.
 """
 
-from __future__ import annotations
-
 import shutil
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Automatic removal on real peers: a peer that stays dead is removed, its data are copied, and it can join again."""
 
-from __future__ import annotations
-
 import signal
 from pathlib import Path
 

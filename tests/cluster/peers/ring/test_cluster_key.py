@@ -1,7 +1,5 @@
 """`atoll ring rotate-key` on real processes, while clients work."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,8 +1,6 @@
 """GET /v1/cluster/ring/lookup?chunks=true on real peers: which peers hold an object's copies, and for which this is
 unknown."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

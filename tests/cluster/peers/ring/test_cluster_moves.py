@@ -1,7 +1,5 @@
 """Peers that are started at new addresses find each other by themselves, with their directories alone and without a seed."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

@@ -3,8 +3,6 @@
 Whichever peer dies, the change completes or is undone without an operator, and finally every owner holds its data.
 """
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -5,8 +5,6 @@ Each test ends by reading the data directories and not the API: the rows and chu
 owners, and the rows on no other peer.
 """
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

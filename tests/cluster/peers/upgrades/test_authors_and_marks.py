@@ -1,7 +1,5 @@
 """Authors of files and marks of seen shares outlast a backup and its restore."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Which versions of Atoll can join a ring, before and after `atoll ring upgrade`."""
 
-from __future__ import annotations
-
 import json
 import sqlite3
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Real peers raise the ring's format level by themselves, through crashes, a dead peer and a full disk."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import sqlite3

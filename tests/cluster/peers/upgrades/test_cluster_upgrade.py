@@ -1,7 +1,5 @@
 """A running cluster of the last release is upgraded one peer at a time while clients work."""
 
-from __future__ import annotations
-
 import json
 import signal
 import subprocess

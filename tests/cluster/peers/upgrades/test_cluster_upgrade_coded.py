@@ -1,7 +1,5 @@
 """An earlier cluster with a code, encryption, versions and a backup is upgraded machine by machine while clients work."""
 
-from __future__ import annotations
-
 import random
 import secrets
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Compatibility of a running peer: its metrics, and the data that the first release stored."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path

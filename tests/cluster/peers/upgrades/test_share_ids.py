@@ -1,7 +1,5 @@
 """Links without an id work through a rolling upgrade, and then belong to their files (GUEST-8)."""
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 from urllib.parse import urlsplit

@@ -1,7 +1,5 @@
 """The commands of an upgrade by hand and of the changelog's checks, taken from the pages, on real clusters."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,7 +1,5 @@
 """Machines in network namespaces lose their addresses, in ways that the drill does not draw."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A disk fails just as the ring changes, so its peer misses the epoch. The drill lets status settle in between."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 
 import pytest

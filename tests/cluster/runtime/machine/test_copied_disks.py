@@ -1,7 +1,5 @@
 """Data disks that were moved by two passes of rsync, the first while Atoll ran."""
 
-from __future__ import annotations
-
 import os
 import random
 import shutil

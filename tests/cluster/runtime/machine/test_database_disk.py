@@ -1,7 +1,5 @@
 """The disk of `--rows` with real peers: status names it when it fills, and the databases that former members leave there."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """`atoll serve --rows` moves the databases of real peers."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

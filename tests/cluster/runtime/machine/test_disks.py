@@ -1,7 +1,5 @@
 """`atoll serve` and its disks: what an operator does to them, with the commands that `status` prints."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """How fast one download is from four modelled hard disks, each of which reads 180 MB a second."""
 
-from __future__ import annotations
-
 import time
 
 import pytest

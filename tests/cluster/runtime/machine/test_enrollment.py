@@ -1,7 +1,5 @@
 """A machine founds alone, also if it is interrupted at any write."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

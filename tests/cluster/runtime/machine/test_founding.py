@@ -1,7 +1,5 @@
 """Machines that run `atoll serve` found one cluster, join it, and grow."""
 
-from __future__ import annotations
-
 import json
 import secrets
 import shutil

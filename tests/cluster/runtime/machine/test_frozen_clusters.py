@@ -1,7 +1,5 @@
 """Clusters that earlier versions have left behind open whole. docs/internals/formats.md describes the fixtures."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Three homes with two disks each, on shaped lines. Real processes."""
 
-from __future__ import annotations
-
 import os
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Three homes, 40 ms apart, beside Garage (docs/benchmarks.md). boto3 runs in the first home."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Background repair between homes: on slow lines, and under the operator's limit."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import time

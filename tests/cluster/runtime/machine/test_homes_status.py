@@ -1,7 +1,5 @@
 """Status, alerts, removal and consistency on real machines whose internet lines are full, lossy or interrupted."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections import Counter

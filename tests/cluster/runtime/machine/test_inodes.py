@@ -1,7 +1,5 @@
 """A disk with free bytes but no free inodes: whatever reports it names the inodes, and the remedy works."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

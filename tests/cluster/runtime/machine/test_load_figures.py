@@ -1,7 +1,5 @@
 """Four modelled hard disks take 32 large uploads in little memory, while another user opens and stores photos."""
 
-from __future__ import annotations
-
 import itertools
 import os
 import re

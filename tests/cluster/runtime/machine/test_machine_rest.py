@@ -1,7 +1,5 @@
 """What a disk costs at rest, in small and large clusters and beside other stores, and how a request's cost grows."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """What large puts and gets cost one machine with four disks in CPU time, beside MinIO (docs/benchmarks.md)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

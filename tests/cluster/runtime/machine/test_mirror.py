@@ -1,7 +1,5 @@
 """One machine with two disks of ext4, which fail, return and are exchanged under load."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """Directories that are not simply one disk each: on one file system, with their rows on a common SSD, or on mergerfs."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import subprocess

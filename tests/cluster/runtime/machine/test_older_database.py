@@ -1,7 +1,5 @@
 """A machine that starts with databases that are older than its disks (OLDER-1 to OLDER-3)."""
 
-from __future__ import annotations
-
 import errno
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Goal: the peers of a machine answer at one address as one store, and reads stay on the machine."""
 
-from __future__ import annotations
-
 import asyncio
 import http.client
 import json

@@ -1,7 +1,5 @@
 """All disks of a machine lose their power while clients put, upload in parts and delete. What was acknowledged holds."""
 
-from __future__ import annotations
-
 import threading
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Goal: the peers of `atoll serve` send each other chunks over sockets that nobody else can open (SIBLING-1)."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

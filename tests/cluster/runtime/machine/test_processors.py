@@ -1,7 +1,5 @@
 """Goal: Atoll works on the processors of a NAS, and its disks and backups can move to another processor."""
 
-from __future__ import annotations
-
 import random
 import re
 import signal

@@ -1,7 +1,5 @@
 """Three machines in network namespaces, each with two disks of ext4, through all that happens to them, under load."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import signal

@@ -3,8 +3,6 @@
 SCALE_OBJECTS names other sizes. SCALE_IMAGES is a folder in which the built disks are kept for later runs.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

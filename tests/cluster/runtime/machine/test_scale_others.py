@@ -1,7 +1,5 @@
 """Seeks of Atoll, MinIO and Garage, each on four modelled disks, with the same objects and the same small cache."""
 
-from __future__ import annotations
-
 import os
 import random
 import signal

@@ -1,7 +1,5 @@
 """No data disk of an encrypted cluster holds a secret in clear, and the disks and the master key still start it."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

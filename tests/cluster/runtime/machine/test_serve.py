@@ -1,7 +1,5 @@
 """`atoll serve` as a process: its peers, signals, exit codes, log, and what it tells systemd."""
 
-from __future__ import annotations
-
 import http.client
 import json
 import os

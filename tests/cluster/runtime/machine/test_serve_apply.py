@@ -1,7 +1,5 @@
 """`atoll serve --apply`, with real machines, and boto3 with the key that the file gives."""
 
-from __future__ import annotations
-
 import signal
 from pathlib import Path
 from typing import Any

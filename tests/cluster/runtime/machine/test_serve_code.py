@@ -1,7 +1,5 @@
 """`atoll serve --code`, and `atoll ring set-code` on what it has founded."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

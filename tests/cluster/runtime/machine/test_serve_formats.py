@@ -19,8 +19,6 @@ tests/data/level-12.tar.xz is one disk with "kept/a" and "kept/tls". A policy de
 `tests.support.released.share_id_fixture` makes level-17.tar.xz.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import sqlite3

@@ -1,7 +1,5 @@
 """One cluster from three peers of the last release to twelve disks at 4+2, while clients work, and out of it again."""
 
-from __future__ import annotations
-
 import sqlite3
 import time
 from collections.abc import Callable, Iterator

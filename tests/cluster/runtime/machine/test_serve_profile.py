@@ -1,7 +1,5 @@
 """A profile outlives the machine and the disk that it was made with."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

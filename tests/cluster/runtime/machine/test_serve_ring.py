@@ -1,7 +1,5 @@
 """Changes of the ring for whole machines, and copies that follow the number of disks, with real `atoll serve` processes."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

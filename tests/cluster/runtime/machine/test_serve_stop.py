@@ -1,7 +1,5 @@
 """A clean stop of `atoll serve` fails no request."""
 
-from __future__ import annotations
-
 import http.client
 import os
 import select

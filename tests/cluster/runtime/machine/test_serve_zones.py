@@ -1,7 +1,5 @@
 """Real supervisors with one host name become two machines in the ring, and a disk moves between them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The recipe "A cluster shrinks" of docs/operate.md, from five disks with five replicas and a code down to a mirror."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Disks that have spun down cost a request one wait, and cause no error or warning. On modelled disks, with real peers."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import math

@@ -1,7 +1,5 @@
 """Real peers report idle and waking disks, and let an upload wait for them. `test_sleeping_disks.py` has modelled disks."""
 
-from __future__ import annotations
-
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path

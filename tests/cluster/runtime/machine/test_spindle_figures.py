@@ -1,7 +1,5 @@
 """What requests and background work cost four modelled hard disks with the code 2+2, and what a power cut takes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """Six ext4 disks at 4+2, of which two fail under load: what `status` has said before is true (LOSS-1, LOSS-2)."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import ExitStack

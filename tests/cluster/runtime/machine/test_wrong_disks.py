@@ -4,8 +4,6 @@ Its databases, its data disks and the backup's target are each current, older, h
 the end, and no state in between may be called healthy or complete unless it is.
 """
 
-from __future__ import annotations
-
 import itertools
 from pathlib import Path
 

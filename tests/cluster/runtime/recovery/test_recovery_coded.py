@@ -1,7 +1,5 @@
 """Export and audit of disks that hold fragments."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 from contextlib import closing

@@ -1,8 +1,6 @@
 """Export and audit of disks that hold more than current objects: old versions, unfinished uploads and removals, and the
 key of an encrypted bucket."""
 
-from __future__ import annotations
-
 import shutil
 import sqlite3
 from collections.abc import Callable, Iterator

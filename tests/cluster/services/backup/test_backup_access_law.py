@@ -4,8 +4,6 @@ The restore ends, the files are those of that time, and nobody can do what was f
 backup's newest state. The judge only tries what people can do, on real peers.
 """
 
-from __future__ import annotations
-
 import functools
 import random
 from contextlib import ExitStack, suppress

@@ -1,7 +1,5 @@
 """Accounts through a real backup, where the drills leave off: second factors, policies, the first operator, plain."""
 
-from __future__ import annotations
-
 import gzip
 import json
 import time

@@ -1,7 +1,5 @@
 """Real peers keep a folder up to date while they die, restart and change the ring (BACKUP-1)."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Iterator

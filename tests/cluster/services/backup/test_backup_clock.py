@@ -1,7 +1,5 @@
 """A lone machine whose clock goes back. Its backup's folder has no other clock."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

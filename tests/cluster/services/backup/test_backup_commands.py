@@ -1,7 +1,5 @@
 """`atoll backup add, list, status, check, remove` against two machines. The shared cluster is the S3 target."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """Objects under keys of clients (SSE-C) outlive the loss of peers, disks and clusters, although no peer has their key."""
 
-from __future__ import annotations
-
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from itertools import product

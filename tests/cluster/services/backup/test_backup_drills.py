@@ -1,7 +1,5 @@
 """The drills of a backup, with real processes: the loss of a whole cluster, and a root key in the wrong hands."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 from dataclasses import replace

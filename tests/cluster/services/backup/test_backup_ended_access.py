@@ -1,7 +1,5 @@
 """A restore to an earlier time revives no access that was ended later."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Goal: links and shares into a removed bucket are listed as ended, and its restore says how to repeat them."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 from urllib.parse import urlsplit

@@ -1,7 +1,5 @@
 """A target that was exchanged for a copy is compared before any claim, and the same disk is not (EXCHANGE-1)."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import shutil

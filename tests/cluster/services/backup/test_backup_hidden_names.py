@@ -1,7 +1,5 @@
 """A new encrypted backup shows no object's name, and is as easy to restore as one that does (HIDDEN-1, HIDDEN-2)."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import json

@@ -1,7 +1,5 @@
 """Measures what hidden names cost, against an encrypted backup of format 1, on trees of this machine with long paths."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

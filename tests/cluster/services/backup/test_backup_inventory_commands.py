@@ -1,7 +1,5 @@
 """A restore and `atoll backup check --from` against a real cluster's backup that has lost files (BACKUP-5)."""
 
-from __future__ import annotations
-
 import http.client
 import shutil
 import threading

@@ -1,7 +1,5 @@
 """The cluster is lost while its backup is behind (BACKUP-7)."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -1,7 +1,5 @@
 """A backup to a folder after the data disks of its machine were moved, with real supervisors."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """`atoll backup ls` and `get` read a real cluster's backup after the cluster is gone."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """The manual's recipe "Without Atoll" gives what the cluster has now, from an encrypted backup."""
 
-from __future__ import annotations
-
 import subprocess
 
 import pytest

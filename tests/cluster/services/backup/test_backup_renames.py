@@ -1,7 +1,5 @@
 """Goal: renaming a folder sends under 1 % of it to a backup, and takes no more than that on the backup's disk."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """A clean restart of real peers lists no target and misses no change; any other start compares (JOURNAL-3)."""
 
-from __future__ import annotations
-
 import itertools
 import secrets
 import sqlite3

@@ -1,7 +1,5 @@
 """`atoll backup restore` from a folder that a real cluster has written: parts, times, questions, damage, interruptions."""
 
-from __future__ import annotations
-
 import json
 import os
 import shlex

@@ -1,7 +1,5 @@
 """A restore does not widen who can read, unasked (CATALOG-3)."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """A restore says when it may give an older state, and when a rule may delete what it brings."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from contextlib import suppress

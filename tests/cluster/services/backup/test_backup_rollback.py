@@ -1,7 +1,5 @@
 """A cluster that is older than its backup (BACKUP-6): one real peer, started from copies of its directory."""
 
-from __future__ import annotations
-
 import json
 import secrets
 import shutil

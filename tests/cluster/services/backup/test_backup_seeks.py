@@ -1,7 +1,5 @@
 """Goal: the commands that read a backup's folder list it twice at most, and read its files in the disk's order."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """What a backup costs, beside something else in the same run (docs/benchmarks.md)."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections import defaultdict

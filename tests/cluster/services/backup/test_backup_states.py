@@ -1,7 +1,5 @@
 """The states of a backup, caused for real, in what each of three peers tells the web UI."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A spare cluster is restored as a drill, the real one goes on and is lost (TAKEOVER-1, TAKEOVER-2). Real processes."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Backups to real stores on their bad days: a stolen key, names that no listing shows, a killed upload."""
 
-from __future__ import annotations
-
 import re
 import secrets
 import shutil

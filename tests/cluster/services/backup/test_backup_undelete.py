@@ -1,7 +1,5 @@
 """`atoll backup restore` against a real peer: what test_restore_search.py finds in models holds here, too."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

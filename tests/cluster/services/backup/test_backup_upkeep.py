@@ -1,7 +1,5 @@
 """Living with backups on a real peer: narrowing one, rotating and replacing disks, and a target that is full."""
 
-from __future__ import annotations
-
 import os
 import pty
 import re

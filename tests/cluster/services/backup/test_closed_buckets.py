@@ -1,7 +1,5 @@
 """A bucket answers 503 until its restore is complete (BUCKET-6), and status says so."""
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,7 +1,5 @@
 """Real peers admit that the bytes of an object are lost, and `atoll backup restore` mends it (DAMAGE-1 to 3, RESTORE-5)."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """POST /v1/restore with real peers and boto3. The states are written out, as backups hold them: they must stay readable."""
 
-from __future__ import annotations
-
 import base64
 import json
 import random

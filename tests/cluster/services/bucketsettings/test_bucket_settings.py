@@ -1,7 +1,5 @@
 """Goal: each setting of the table is the same through S3, the API and the command line."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import sys

@@ -1,7 +1,5 @@
 """Goal: no way in drops a part of a document without a word, and whoever sets a lifecycle rule reads what it deletes."""
 
-from __future__ import annotations
-
 import json
 import secrets
 import shutil

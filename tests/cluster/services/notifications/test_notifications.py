@@ -1,8 +1,6 @@
 """Notifications: targets get signed events at least once and in order for each key, whichever peers fail. A target that
 refuses is retried and does not delay the others. Peers never call forbidden addresses."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import itertools

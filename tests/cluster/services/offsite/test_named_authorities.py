@@ -1,7 +1,5 @@
 """Goal: wherever an operator names a certificate authority, one made by plain `openssl req -x509` is taken."""
 
-from __future__ import annotations
-
 import shutil
 import ssl
 import subprocess

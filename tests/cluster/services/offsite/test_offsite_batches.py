@@ -1,7 +1,5 @@
 """Goal (BATCH-1, BATCH-2): files that are synced together share flushes, and are as safe as single ones."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

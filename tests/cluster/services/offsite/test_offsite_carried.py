@@ -1,7 +1,5 @@
 """Goal: real stores take every name, and rclone carries a target from S3 to a folder and back without harm."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 from collections.abc import Callable

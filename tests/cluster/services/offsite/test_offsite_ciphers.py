@@ -1,7 +1,5 @@
 """Goal: what is sealed is age, as the `age` program knows it; wrong keys and damage are told apart, and no key is quoted."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import subprocess

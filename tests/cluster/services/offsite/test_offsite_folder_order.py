@@ -1,7 +1,5 @@
 """Goal: a folder is read in the disk's order and in bounded pieces, and no file is skipped or repeated for that."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """Goal: a folder as a target is durable and private, stays within its root, and says why its disk fails."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """Goal: each way in which an S3 store fails gives an error that names the cause, after a bounded number of attempts."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hashlib

@@ -1,7 +1,5 @@
 """Goal: a folder, Atoll, MinIO, Garage, SeaweedFS and Ceph do the same behind `Store`, and their refusals are understood."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

@@ -1,7 +1,5 @@
 """An address with the bucket in its host's name, at a real store that takes both styles."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from pathlib import Path

@@ -1,8 +1,6 @@
 """Makes the functions of `os` behave as on a disk that takes different names for the same, refuses some, or keeps
 less of a file's time and mode."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """`python -m tests.support.cli.foreign.imitation win32|darwin`: the tour, while Atoll's own imports see that system."""
 
-from __future__ import annotations
-
 import builtins
 import ctypes
 import os

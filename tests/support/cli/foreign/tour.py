@@ -1,7 +1,5 @@
 """Uses the client and the commands in the current folder, with the default profile and its empty bucket `box`."""
 
-from __future__ import annotations
-
 import asyncio
 import io
 import os

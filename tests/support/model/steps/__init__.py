@@ -4,8 +4,6 @@ A parameter's choices are those of its `Literal`, or else follow from its name (
 gets that part of the reference. A step raises NotNow if it lacks something, so every part of a story is a story.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from importlib import import_module
 from typing import Any, NamedTuple, get_args, get_type_hints

@@ -1,7 +1,5 @@
 """Where Atoll differs on purpose from both MinIO and SeaweedFS. "API" is Amazon's S3 API Reference."""
 
-from __future__ import annotations
-
 
 class Reason:
     """A document or a danger, and patterns for the lines `OPERATION: VARIATION: DIFFERENCE` that it explains."""

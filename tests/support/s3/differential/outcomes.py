@@ -1,7 +1,5 @@
 """Sends a request to a store, and describes status, fields and effect without what is bound to differ, such as times."""
 
-from __future__ import annotations
-
 import hashlib
 import itertools
 import re

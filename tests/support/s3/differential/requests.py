@@ -1,7 +1,5 @@
 """Draws requests from botocore's model, and varies them as programs do. A `{word}` stands for a value of the store."""
 
-from __future__ import annotations
-
 import re
 import zlib
 from collections.abc import Iterator

@@ -1,8 +1,6 @@
 """One address for several peers, because the suite knows only one. Each request goes to the next peer, also on a connection
 that is kept alive. Bytes are passed on unchanged, so that signatures hold and malformed requests stay malformed."""
 
-from __future__ import annotations
-
 import re
 import select
 import socket

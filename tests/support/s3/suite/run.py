@@ -6,8 +6,6 @@ is expected to pass, or passes although it is listed as not implemented; with a 
 `--record` the command writes the results to expected.txt and later.txt instead. excluded.txt is written by hand.
 """
 
-from __future__ import annotations
-
 import argparse
 import configparser
 import json

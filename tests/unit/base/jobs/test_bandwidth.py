@@ -1,7 +1,5 @@
 """WORK-7: the limit between machines, as it is typed, shared, and applied to pages of rows."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Loops go on after an exception, which is logged and counted (LOOP-1), and workers leave the event loop to others."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from unittest.mock import AsyncMock, Mock

@@ -1,7 +1,5 @@
 """A start during a pass is followed by one more pass, and no third (WORK-6). Long passes report their progress."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import pairwise
 from unittest.mock import AsyncMock, Mock

@@ -1,7 +1,5 @@
 """The external sort returns every entry in order, however much room its scratch file has."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 

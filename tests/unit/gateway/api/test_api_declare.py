@@ -1,7 +1,5 @@
 """Declared routes: what their types accept, how they refuse the rest, and what the document says of them."""
 
-from __future__ import annotations
-
 import inspect
 import json
 import re

@@ -1,7 +1,5 @@
 """Goal: rates are computed from the difference of two counts, and the counts of former members are forgotten."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from peer.health.status.timeline.rates import Rates

@@ -1,7 +1,5 @@
 """The step of a restore that deletes later objects takes only the version that the backup has."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """A rewind in which more files have lost their state than it can remember (REWIND-5)."""
 
-from __future__ import annotations
-
 import json
 from contextlib import closing
 

@@ -1,7 +1,5 @@
 """What the passes of one rewind request report together."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock

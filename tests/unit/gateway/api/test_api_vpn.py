@@ -1,7 +1,5 @@
 """Goal: only a client that came another way than the VPN is kept from the peers' addresses, whatever name it used."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace as Fake
 
 import pytest

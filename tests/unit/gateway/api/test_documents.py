@@ -1,7 +1,5 @@
 """Goal: documents are refused for a repeated key, their size, depth or counts, before any work on their parts."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Iterator

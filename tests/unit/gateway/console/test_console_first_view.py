@@ -1,7 +1,5 @@
 """The weight of the scripts that show a folder."""
 
-from __future__ import annotations
-
 from tests.support.console.first_view import first_view
 
 MOST_BYTES = 165_343

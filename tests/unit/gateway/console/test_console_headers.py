@@ -1,7 +1,5 @@
 """Whether the console's cookies are restricted to https."""
 
-from __future__ import annotations
-
 import pytest
 
 from peer.gateway.console.headers import by_https

@@ -1,7 +1,5 @@
 """How the page's modules import each other. Dynamic imports count; types, which stand in comments, do not."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """The words on the page's buttons."""
 
-from __future__ import annotations
-
 import re
 
 from peer.gateway.console.pages import pages

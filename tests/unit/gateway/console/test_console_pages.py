@@ -1,7 +1,5 @@
 """The files of the console, as peers send them."""
 
-from __future__ import annotations
-
 import hashlib
 import posixpath
 import re

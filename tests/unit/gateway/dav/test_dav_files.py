@@ -1,7 +1,5 @@
 """GET, HEAD, PUT and PROPPATCH."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """MKCOL, DELETE, COPY and MOVE on virtual time, in a bucket with versions."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import json

@@ -1,7 +1,5 @@
 """The laws of a peer's budget for clients (BUDGET-1 to BUDGET-3), in virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """An answer that is ready before its request's body waits for that body only if it is short. Time is virtual."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

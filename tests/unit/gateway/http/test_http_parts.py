@@ -1,7 +1,5 @@
 """The parts of the HTTP API without input or output: percent-encoding, queries, ranges, ETags, conditions, times."""
 
-from __future__ import annotations
-
 import asyncio
 import email.utils
 import json

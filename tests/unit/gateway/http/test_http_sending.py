@@ -1,7 +1,5 @@
 """How much a download reads and copies for a slow client, and what it gives to the transport."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

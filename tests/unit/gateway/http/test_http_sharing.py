@@ -1,7 +1,5 @@
 """Goal: the peers behind one address act as one: whose turn a connection is, the notice, caches, metrics, certificates."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The lines that a peer keeps for `atoll trace`."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

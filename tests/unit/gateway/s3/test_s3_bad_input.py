@@ -5,8 +5,6 @@ Each example takes a valid request for one of the router's operations and spoils
 signature.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """A request during which its bucket's rights change gets the answer of the old or the new rights, and never 503."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import re

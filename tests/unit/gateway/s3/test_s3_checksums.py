@@ -1,7 +1,5 @@
 """Goal: checksums are those of S3, also for objects that were uploaded in parts."""
 
-from __future__ import annotations
-
 import base64
 import random
 import zlib

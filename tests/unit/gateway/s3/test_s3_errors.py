@@ -1,7 +1,5 @@
 """Errors inside a peer reach S3 clients as S3 errors, which say whether to retry."""
 
-from __future__ import annotations
-
 import re
 from xml.etree import ElementTree
 

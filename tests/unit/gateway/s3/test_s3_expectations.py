@@ -1,7 +1,5 @@
 """What programs have come to expect of Amazon S3: fields of errors, edges of ranges and listings, and defaults."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hashlib

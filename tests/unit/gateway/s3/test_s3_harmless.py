@@ -3,8 +3,6 @@
 Names and values come from botocore's model. A `S3Port` is deterministic, so two of them can be compared byte for byte.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import re

@@ -1,7 +1,5 @@
 """Which request headers an operation accepts."""
 
-from __future__ import annotations
-
 import base64
 import json
 import os

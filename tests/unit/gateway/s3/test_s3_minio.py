@@ -1,7 +1,5 @@
 """What MinIO's clients and health checks send, and S3's do not."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 

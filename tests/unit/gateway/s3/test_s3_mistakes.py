@@ -1,7 +1,5 @@
 """A mistake in a bucket's setting is reported with its place, the user's spelling, and the accepted form."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

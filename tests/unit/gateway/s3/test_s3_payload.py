@@ -1,8 +1,6 @@
 """Goal: the S3 port understands every way in which clients send a body, and a body that is not what its client says is never
 stored."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hashlib

@@ -1,7 +1,5 @@
 """What the S3 port makes of a bucket's settings, also while they change. It runs in the test's process."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

@@ -1,7 +1,5 @@
 """How many round trips between peers a request takes in a row. Three peers are 41 ms apart, and all else takes no time."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

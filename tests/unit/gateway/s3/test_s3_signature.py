@@ -1,7 +1,5 @@
 """Goal: the S3 port recognises who signed a request of any stock client, and never takes one sender for another."""
 
-from __future__ import annotations
-
 import base64
 import json
 import time

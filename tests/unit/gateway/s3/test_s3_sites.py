@@ -1,7 +1,5 @@
 """Websites: their setting, the redirects of objects, and what visitors get."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

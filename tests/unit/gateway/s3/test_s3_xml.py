@@ -1,7 +1,5 @@
 """Goal: answers are XML that every client reads, and requests are read strictly and within bounds."""
 
-from __future__ import annotations
-
 import html
 from xml.etree import ElementTree
 

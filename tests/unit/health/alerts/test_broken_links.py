@@ -1,7 +1,5 @@
 """Alerts while gossip goes on, but links lose packets by direction, protocol or size (ALERT-11, ALERT-12)."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import permutations
 from types import SimpleNamespace

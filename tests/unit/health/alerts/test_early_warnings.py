@@ -1,7 +1,5 @@
 """Whatever will stop the service or a backup on a foreseeable day is told before that day, and once."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

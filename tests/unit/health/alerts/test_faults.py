@@ -1,7 +1,5 @@
 """Which states of a cluster are faults, and what the message about them says."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Goal (ALERT-1 to ALERT-4, ALERT-10): what a receiver gets from several notifiers, in virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 

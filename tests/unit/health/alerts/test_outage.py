@@ -1,7 +1,5 @@
 """A machine on which no disk can be used."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A repair is no fault while it advances."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from peer.health.alerts.faults import current_faults

@@ -1,7 +1,5 @@
 """The trial message, and what the alerts of a peer do when its own software fails."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """At rest one peer looks for faults, and no alert is later for that (ALERT-7, ALERT-8). Time is virtual."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import count
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The verdict that a peer derives from all peers' reports: it never claims more health than there is."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The four answers about the cluster's health never claim more than is known, and name the peers to act on."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import patch
 

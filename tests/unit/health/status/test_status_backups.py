@@ -1,7 +1,5 @@
 """How backups are judged from the peers' reports."""
 
-from __future__ import annotations
-
 import re
 from typing import Any, get_args
 

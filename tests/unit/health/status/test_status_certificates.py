@@ -1,7 +1,5 @@
 """When a certificate no longer fits its machine's address."""
 
-from __future__ import annotations
-
 import pytest
 
 from peer.health.status.reasons import is_left_behind, warnings_of

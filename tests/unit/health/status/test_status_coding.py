@@ -1,7 +1,5 @@
 """What `status` says of a cluster with a code: its numbers against counts over the seats, and its sentences."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from itertools import combinations

@@ -1,7 +1,5 @@
 """A disk that holds only databases is named once, with its own remedy, in status, alerts, `doctor` and `top`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

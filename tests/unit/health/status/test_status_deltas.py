@@ -1,7 +1,5 @@
 """A report arrives whole, whichever answers are lost, and is small if little has changed."""
 
-from __future__ import annotations
-
 import random
 
 import pytest

@@ -1,7 +1,5 @@
 """What status says about disks: which one it is, and what works on a machine that setup has made."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from typing import Any, get_args

@@ -1,7 +1,5 @@
 """What status says about the round trips between machines."""
 
-from __future__ import annotations
-
 import pytest
 
 from peer.health.status import distances

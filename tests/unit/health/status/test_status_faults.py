@@ -1,7 +1,5 @@
 """Status decides by the fields of its faults and by its doubts, and words them last."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """What changes of a coded ring write, how full they leave it, and what it then survives."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import replace
 from functools import cache

@@ -1,7 +1,5 @@
 """Fragments are acknowledged only if they survive the loss of as many machines as status says may fail (FRAG-2)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import combinations
 

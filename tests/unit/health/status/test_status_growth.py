@@ -1,7 +1,5 @@
 """The samples of the used space, and the forecast that is made of them."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

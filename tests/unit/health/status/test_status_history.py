@@ -1,7 +1,5 @@
 """The history of requests: any peer returns the last hour, also if peers died or restarted in it."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

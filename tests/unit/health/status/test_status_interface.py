@@ -1,7 +1,5 @@
 """Which network interface a peer reports: the one that has its advertised address."""
 
-from __future__ import annotations
-
 from peer.health.status.local.interface import Interface, chosen, interfaces
 
 LOOPBACK = Interface("127.0.0.1", None)

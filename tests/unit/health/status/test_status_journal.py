@@ -1,7 +1,5 @@
 """The journal of events: what a peer records, how many entries it keeps, and how the journals of all peers are merged."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from contextlib import closing, suppress

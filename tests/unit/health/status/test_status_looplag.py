@@ -1,7 +1,5 @@
 """Standstills of the event loop: they are measured, reported for a while, and distinguished from a stopped process."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import threading

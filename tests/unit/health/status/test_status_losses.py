@@ -1,7 +1,5 @@
 """After a start, perhaps with other disks, status neither repeats an old loss nor denies a new one."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import Mock
 

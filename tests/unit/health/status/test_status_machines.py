@@ -1,7 +1,5 @@
 """The cluster by machine: what may fail, what is said of disks and machines, and what to do."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from dataclasses import replace

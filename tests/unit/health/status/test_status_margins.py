@@ -1,8 +1,6 @@
 """Goal (SPREAD-1, REACH-1, REACH-2): each place where status says what may fail allows for cut links, and for members that
 still fetch chunks which are on one machine only."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any, cast
 

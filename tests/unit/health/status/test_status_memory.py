@@ -1,7 +1,5 @@
 """The note on databases that outgrow the memory."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

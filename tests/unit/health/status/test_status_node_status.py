@@ -1,7 +1,5 @@
 """A peer's standing names its worst trouble, and never makes it look better than is known."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A planned change and a start look calm at each of their stages, and a fault at any of them does not."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from collections.abc import Callable

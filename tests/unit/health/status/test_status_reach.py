@@ -1,7 +1,5 @@
 """Status judges by who reaches whom (REACH-1 to REACH-3)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection
 from itertools import combinations, permutations

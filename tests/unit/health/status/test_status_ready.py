@@ -1,7 +1,5 @@
 """The shipped probes pass a machine that only lacks room, and none that cannot serve."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The reasons and warnings for peers that answer but have a problem."""
 
-from __future__ import annotations
-
 from peer.base.words import counted
 from peer.health.status import reasons
 

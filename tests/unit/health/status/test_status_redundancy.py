@@ -1,7 +1,5 @@
 """The sentence that says whether every object has all its copies. It never claims more than is known."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Changes of the ring by operators while a peer dies. Peers run on virtual time, and the test sets what gossip says."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from functools import partial

@@ -1,8 +1,6 @@
 """GET /v1/cluster/ring: during a change of the ring it shows the former owners and the partitions that have still to
 move."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Free space is what the file systems can take, and every view has the same figure."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

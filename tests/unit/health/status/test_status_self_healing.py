@@ -1,7 +1,5 @@
 """Goal: the figures and journal entries about self-healing are true, short and few, whatever the peers report."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from contextlib import closing, suppress

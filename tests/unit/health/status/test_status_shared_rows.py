@@ -1,7 +1,5 @@
 """What status promises if each machine keeps all its databases on one SSD."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.status.machines import Machines

@@ -1,7 +1,5 @@
 """Doing what status advises for full disks gives room, in the ring that results."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import takewhile
 from typing import Any

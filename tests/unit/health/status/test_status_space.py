@@ -1,7 +1,5 @@
 """The table of space, from the reports of modelled members whose contents are known."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any

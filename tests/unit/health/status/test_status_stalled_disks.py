@@ -1,7 +1,5 @@
 """What status says about a read-only or hanging disk, and about what waits for it."""
 
-from __future__ import annotations
-
 import pytest
 
 from ring.changes import drained, joint_of

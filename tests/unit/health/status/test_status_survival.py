@@ -1,8 +1,6 @@
 """What plans, `status` and `atoll sim ring --space` say that a ring survives (LOSS-1), and where they offer five replicas
 (LOSS-2). The oracle tries every loss on the placed tables, and uses nothing of `ring.space` or `peer.health.status`."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 from contextlib import nullcontext

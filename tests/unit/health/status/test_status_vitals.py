@@ -1,7 +1,5 @@
 """A peer's own condition: which flags it raises and when, how it tests a failing disk, and what it reports."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

@@ -1,7 +1,5 @@
 """What `atoll status` says to somebody who tries Atoll on a terminal."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import pytest

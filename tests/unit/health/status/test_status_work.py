@@ -1,7 +1,5 @@
 """The judgements of background workers, and of what a change of the ring leaves."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

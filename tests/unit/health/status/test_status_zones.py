@@ -1,7 +1,5 @@
 """Status counts real machines, and the ring follows (ZONE-1 to ZONE-3)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Policies of users and keys (peer/identity/access/identity.py, layers.py), on one simulated peer."""
 
-from __future__ import annotations
-
 import json
 import random
 from dataclasses import replace

@@ -4,8 +4,6 @@ Seeds choose steps over S3, the HTTP API and WebDAV. Steps in different folders 
 links meanwhile. Time is virtual, so that emptied folders can end. `tests/cluster/model` has the commands and backups.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

@@ -1,7 +1,5 @@
 """The gate, on one simulated peer. tests/cluster/identity/access/test_gate.py asks it through both ports."""
 
-from __future__ import annotations
-
 import itertools
 from dataclasses import replace
 from typing import Any

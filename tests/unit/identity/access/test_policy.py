@@ -1,7 +1,5 @@
 """Bucket policies as documents: what they allow and deny, and which ones are refused."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

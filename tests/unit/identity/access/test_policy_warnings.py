@@ -1,7 +1,5 @@
 """The warning about actions that lack a resource of their kind."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """Which deletions of a batch are repeated after the bucket's rights have changed."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

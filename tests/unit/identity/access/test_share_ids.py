@@ -1,7 +1,5 @@
 """GUEST-8 on virtual time: a link or share opens its own file or folder, and never the next one of that name."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from contextlib import closing

@@ -1,7 +1,5 @@
 """What the gate makes of shares: ann of the team shares in `box` with eve, who is of another tenant."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The table of names, against the lists that AWS and MinIO publish, and against the manual."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

@@ -1,8 +1,6 @@
 """Accounts changed through several peers at once: one change wins on all peers, and a revoked credential is refused
 everywhere after TTL_S."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import re

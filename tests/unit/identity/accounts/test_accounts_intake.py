@@ -1,7 +1,5 @@
 """The size of a link that receives files (DROP-3), and the names of what guests send."""
 
-from __future__ import annotations
-
 import pytest
 
 from atoll.errors import AtollError, Conflict, Invalid

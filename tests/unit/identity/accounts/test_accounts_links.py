@@ -1,7 +1,5 @@
 """Share links used through several peers at once: the limit on downloads is exact, and a link that ended opens nothing."""
 
-from __future__ import annotations
-
 from functools import partial
 from unittest.mock import patch
 

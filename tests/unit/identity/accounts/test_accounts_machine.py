@@ -1,7 +1,5 @@
 """The pass of a machine, and the change of the root key that it may ask for."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """Deleting a tenant while a user or bucket is added to it (TENANT-1), and what is deleted with a user."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

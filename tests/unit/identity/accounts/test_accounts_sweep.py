@@ -1,7 +1,5 @@
 """The worker that deletes expired records: it deletes no others, and only in the shards of its peer."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Rows of the audit log as sentences."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

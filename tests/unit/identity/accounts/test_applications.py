@@ -1,7 +1,5 @@
 """A bucket gets one user for its keys, also after an interruption and in a race."""
 
-from __future__ import annotations
-
 import asyncio
 
 from peer.identity.accounts.applications import FOR_BUCKET, application_user

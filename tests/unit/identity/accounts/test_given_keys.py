@@ -1,7 +1,5 @@
 """Access keys that an operator gives, and the notes of applied files, on virtual time."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from itertools import pairwise
 from typing import Any

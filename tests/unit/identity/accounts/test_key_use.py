@@ -1,7 +1,5 @@
 """When access keys were last used, what a peer stores of that and of its journal, and when it does so (NOTE-1)."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import closing
 from functools import partial

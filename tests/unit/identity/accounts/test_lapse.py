@@ -1,7 +1,5 @@
 """The default lapse of sign-ins (PROVIDER-3), on virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

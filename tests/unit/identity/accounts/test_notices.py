@@ -1,7 +1,5 @@
 """Mails about shares and received files, through three peers on virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """Policies and groups as records, and the layers that senders get from them, on virtual time."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any

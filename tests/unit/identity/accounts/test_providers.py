@@ -1,7 +1,5 @@
 """Providers on virtual time: rules, web identities, cached keys, accounts, backups."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

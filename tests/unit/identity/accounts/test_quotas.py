@@ -1,7 +1,5 @@
 """Quotas on virtual time: concurrent gateways never exceed a limit, and refuse too early only for a moment."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

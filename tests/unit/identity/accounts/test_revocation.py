@@ -1,7 +1,5 @@
 """What ends with an access key (REVOKE-1, REVOKE-2), on virtual time."""
 
-from __future__ import annotations
-
 from unittest.mock import patch
 
 import pytest

@@ -1,7 +1,5 @@
 """Goal: a field of the schema reaches the record, the answer, the client and the command line."""
 
-from __future__ import annotations
-
 import dataclasses
 import inspect
 import json

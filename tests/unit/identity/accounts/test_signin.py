@@ -1,8 +1,6 @@
 """Signing in through several peers at once, on virtual time: each code works once, limits hold on all peers, and an attacker
 cannot lock a user out."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import re

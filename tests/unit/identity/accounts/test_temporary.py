@@ -1,7 +1,5 @@
 """Temporary keys on virtual time: when they end, what they cost, and their stored form."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """How much buckets and users hold: each owner's sums agree with its rows, and all sums together with the listings."""
 
-from __future__ import annotations
-
 import asyncio
 
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """What a request or a file may change in a user, and in which order, on virtual time."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path

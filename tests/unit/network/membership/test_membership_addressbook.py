@@ -1,8 +1,6 @@
 """The book of members' addresses: it keeps the latest address of each member, in whatever order records arrive, and survives
 a restart."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What a peer measures of its own links."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Iterable

@@ -1,7 +1,5 @@
 """Goal: a slow receiver occupies a bulk connection and its buffer for a limited time only."""
 
-from __future__ import annotations
-
 import socket
 from types import SimpleNamespace
 from typing import Any

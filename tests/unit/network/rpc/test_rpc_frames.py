@@ -1,7 +1,5 @@
 """Goal: frames are read correctly however TCP divides them, and malformed ones raise ProtocolError and nothing else."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import msgpack

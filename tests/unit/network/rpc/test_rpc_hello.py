@@ -1,7 +1,5 @@
 """Handshake and hellos, without sockets: which peers are accepted and refused, and what malformed bytes cause."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Goal: the handshake is Noise_NNpsk0_25519_AESGCM_SHA256 to the byte, and any deviation ends it."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

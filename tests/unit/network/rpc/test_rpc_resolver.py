@@ -1,7 +1,5 @@
 """Goal: every call looks its name up anew, and a name server that does not answer delays no other look-up."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 import threading

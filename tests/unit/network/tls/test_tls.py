@@ -1,8 +1,6 @@
 """TLS certificates are issued, loaded, refused and replaced as docs/security.md says. The tests use no sockets, and a
 simulated clock."""
 
-from __future__ import annotations
-
 import os
 import ssl
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The headers of bulk transfers are the arrays that released peers send and read."""
 
-from __future__ import annotations
-
 import msgpack
 import pytest
 

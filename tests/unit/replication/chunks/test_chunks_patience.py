@@ -1,7 +1,5 @@
 """Goal (BUSY-1): puts wait for holders that are as busy as the others, and pass a slow or hung one by."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 

@@ -1,7 +1,5 @@
 """One peer's store frees a chunk's bytes only when nothing needs them, and that is durable (CHUNK-5, CHUNK-7)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """Goal (SPREAD-1, SPREAD-2, BUSY-3): puts and gets on machines with two disks each, near or far."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable

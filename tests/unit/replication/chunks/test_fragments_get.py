@@ -1,7 +1,5 @@
 """Goal (P5, FRAG-6): a get is right while any k fragments or a copy exist, and reads no more than it needs."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from contextlib import ExitStack, nullcontext

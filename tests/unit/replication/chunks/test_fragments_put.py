@@ -1,7 +1,5 @@
 """Goal (FRAG-2): a put or a reference is acknowledged on enough fragments of one epoch, or else on a majority of copies."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 

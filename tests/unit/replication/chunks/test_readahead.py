@@ -1,7 +1,5 @@
 """A download keeps several disks busy, with a bounded share of the buffers."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import ExitStack, aclosing
 from functools import partial

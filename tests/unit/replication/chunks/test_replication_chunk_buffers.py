@@ -1,7 +1,5 @@
 """The buffers of puts and gets: each is released exactly once and in time, whatever happens (P8)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

@@ -1,8 +1,6 @@
 """Chunks on their owners: durable at a majority, stored once and verified, without losing a buffer (CHUNK-1 to CHUNK-4 of
 chunks.py)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,8 +1,6 @@
 """Adding references to chunks that are already stored: bytes are sent only where copies are missing, and a failed put leaves
 none."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """Goal (CONFIRM-1 to CONFIRM-6): a window's chunks are acknowledged only when they are as durable as those of a put."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Sequence

@@ -1,7 +1,5 @@
 """What peers report while they fetch chunks after a join."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock, Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """Chunks of a partition whose owners have all changed reach the new ones."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """Adoption on a disk that refuses a row: `peer.replication.healing.adoption`."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import nullcontext
 from itertools import islice

@@ -1,7 +1,5 @@
 """Passes over rows that are not cached read them once, and in the order of the disk."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from itertools import count, islice

@@ -1,7 +1,5 @@
 """Scrub reads every live record in the order of the disk, whatever becomes of its scratch file, its rows or its process."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import tracemalloc

@@ -1,7 +1,5 @@
 """The worker `eviction`, which removes members that were dead for long: peers on virtual time, with simulated gossip."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

@@ -1,7 +1,5 @@
 """EVICT-9: how long a machine behind an internet line may be away. Virtual time, with both default times shortened."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection
 

@@ -1,7 +1,5 @@
 """Healing: owners pull the chunks and registers that they missed, and a peer that was away does so first."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from dataclasses import replace

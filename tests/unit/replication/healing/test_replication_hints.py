@@ -1,7 +1,5 @@
 """Hinted handoff: hints about what an owner missed are durable and bounded, and the owner pulls the data when it is back."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import nullcontext
 from dataclasses import replace

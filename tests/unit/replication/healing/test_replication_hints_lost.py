@@ -1,7 +1,5 @@
 """Hints whose owner has left the ring, and hints that were dropped."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

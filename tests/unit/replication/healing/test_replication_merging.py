@@ -1,7 +1,5 @@
 """A merge in several pages, from sources that hold different rows."""
 
-from __future__ import annotations
-
 import pytest
 
 from peer.replication.copying import reconcile

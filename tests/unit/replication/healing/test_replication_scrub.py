@@ -1,7 +1,5 @@
 """Scrub finds damage in chunks, rows and references that no client reads, and repairs it from other owners."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import nullcontext
 from functools import partial

@@ -1,7 +1,5 @@
 """Changes of a ring with a code, by the workers `transition` and `eviction`. The tests say which fragments peers hold."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from typing import Any

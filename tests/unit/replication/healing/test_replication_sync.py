@@ -1,7 +1,5 @@
 """Copying registers between owners: digests follow every commit, and a pull brings exactly what was missed."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from typing import Any

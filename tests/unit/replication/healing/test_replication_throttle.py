@@ -1,8 +1,6 @@
 """Background work yields to clients and still finishes. Peers that answered late are avoided for a while, then tried
 again."""
 
-from __future__ import annotations
-
 import pytest
 
 from atoll.errors import Unavailable

@@ -1,7 +1,5 @@
 """From whom a new owner merges, and how a former owner finds its leftovers."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 from itertools import count

@@ -1,7 +1,5 @@
 """One owner of registers: what it promises, accepts, returns and keeps (ACC-1 to ACC-6 of acceptor.py)."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass, field
 from typing import Any

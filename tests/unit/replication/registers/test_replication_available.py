@@ -1,7 +1,5 @@
 """Goal (P9): busy keys, starting peers and new epochs fail no request. All times are virtual."""
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

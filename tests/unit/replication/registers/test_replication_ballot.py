@@ -1,7 +1,5 @@
 """Ballots: their bytes sort like their parts, and none is issued twice."""
 
-from __future__ import annotations
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """The gates of a bucket's shards, and how buckets are created and deleted with them (BUCKET-1, BUCKET-2)."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

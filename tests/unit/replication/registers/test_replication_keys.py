@@ -1,7 +1,5 @@
 """Row keys: how a shard, its gate and its keys lie together, and that this never changes."""
 
-from __future__ import annotations
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """What a coordinator reports if an accept is not answered (REG-3 of register.py): nothing changed, done, or unknown."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

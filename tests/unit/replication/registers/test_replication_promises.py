@@ -1,7 +1,5 @@
 """Promises: one durable bound H covers all of them, so that memory may drop their entries."""
 
-from __future__ import annotations
-
 import asyncio
 
 import pytest

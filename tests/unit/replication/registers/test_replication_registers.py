@@ -1,8 +1,6 @@
 """Changes and reads over three owners, on fixed schedules (REG-1 and REG-2 of register.py). To simulate a dead coordinator,
 its value is stored on one owner directly. All three peers own `KEY`."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import nullcontext
 

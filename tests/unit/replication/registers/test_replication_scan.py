@@ -1,7 +1,5 @@
 """Listings over shards and owners: complete and correct, whatever one owner has missed (SCAN-1 to SCAN-6)."""
 
-from __future__ import annotations
-
 import asyncio
 from itertools import islice
 

@@ -1,7 +1,5 @@
 """Listings by the index of keys (INDEX-1 to INDEX-6, SEEK-1 to SEEK-6)."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager

@@ -1,7 +1,5 @@
 """Damaged inline bytes on one owner's disk are neither returned nor copied (ACC-4 of acceptor.py)."""
 
-from __future__ import annotations
-
 from peer.replication.messages import ABSTAIN, OK
 from peer.replication.registers.coordinator import Keep
 from peer.replication.value import decode_side

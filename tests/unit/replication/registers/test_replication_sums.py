@@ -1,7 +1,5 @@
 """Goal: the running totals of an owner are those of its rows, while these are counted and after every later commit."""
 
-from __future__ import annotations
-
 import asyncio
 
 from hypothesis import example, given, settings

@@ -1,7 +1,5 @@
 """Values and stored rows: the history of operation ids, tombstones, checksums, and rows of earlier versions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 import pytest

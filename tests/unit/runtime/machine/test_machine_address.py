@@ -1,7 +1,5 @@
 """Which address a machine advertises while those of its made-up interfaces come and go."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import socket

@@ -1,7 +1,5 @@
 """What machines without a cluster say that they wait for, and what they ask of a seed. On virtual time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What a supervisor learns of a child that has failed."""
 
-from __future__ import annotations
-
 import errno
 import socket
 

@@ -1,7 +1,5 @@
 """When `atoll serve --rows` moves existing databases, and what it refuses. No supervisor is started."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

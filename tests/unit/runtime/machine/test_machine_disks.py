@@ -1,7 +1,5 @@
 """`scan_disk`, `make_plan` and `prepare` on real directories."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

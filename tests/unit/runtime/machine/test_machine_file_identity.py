@@ -1,7 +1,5 @@
 """The identity of a file differs for its copies, and not for a new mount of its disk."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from unittest.mock import Mock

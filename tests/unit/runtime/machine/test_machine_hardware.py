@@ -1,7 +1,5 @@
 """Disks, their labels and their loss, in a tree like sysfs."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A machine finds itself in the list of `--join`, on made-up networks."""
 
-from __future__ import annotations
-
 import errno
 import fcntl
 import ipaddress

@@ -1,7 +1,5 @@
 """What becomes of the disks of a machine (DISK-1 to DISK-6), on disks that exist only in memory."""
 
-from __future__ import annotations
-
 import copy
 import socket
 from dataclasses import replace

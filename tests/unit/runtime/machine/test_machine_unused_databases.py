@@ -1,7 +1,5 @@
 """Which folders in the directory of `--rows` status advises to delete. The databases are real, the ring is not."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shlex

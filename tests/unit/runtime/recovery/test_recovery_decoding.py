@@ -1,7 +1,5 @@
 """A chunk is restored from whatever fragments the disks hold."""
 
-from __future__ import annotations
-
 from hypothesis import given, settings
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """`atoll recover` overwrites a ring or files only if that is needed, safe and agreed to."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

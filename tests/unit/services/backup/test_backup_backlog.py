@@ -1,7 +1,5 @@
 """Goal (BACKUP-1): a key counts as copied only by a run that began after its change, and orders arrive complete."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What a backup carries of accounts and buckets."""
 
-from __future__ import annotations
-
 import ast
 import asyncio
 import importlib

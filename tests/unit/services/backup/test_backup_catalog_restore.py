@@ -1,7 +1,5 @@
 """Accounts and buckets come back into a cluster with another id, cluster key and master key."""
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import json

@@ -1,7 +1,5 @@
 """When a backup is complete (CLAIM-1 to CLAIM-5): `ClaimTracker` beside a model of journals, target and register."""
 
-from __future__ import annotations
-
 from itertools import count
 
 from hypothesis import given, settings

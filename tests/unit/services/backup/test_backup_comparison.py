@@ -1,7 +1,5 @@
 """A comparison lists the target once, and copies only what differs."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager

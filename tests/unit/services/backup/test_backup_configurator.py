@@ -1,7 +1,5 @@
 """Backups are added and changed in a simulated cluster, with a target in memory."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock
 
 import pytest

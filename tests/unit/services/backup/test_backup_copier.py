@@ -1,7 +1,5 @@
 """Goal: a sync brings a key's folder into line, the sums say when one is needed, and pruning loses no state that is kept."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine
 from functools import wraps

@@ -1,7 +1,5 @@
 """Which removals a claim covers, and what a restore does about the others (BACKUP-7)."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import msgspec

@@ -1,7 +1,5 @@
 """When the disk of a backup's folder is measured."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Goal (WINDOW-1): the commands read a key with very many files like any other, in bounded memory."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import shutil

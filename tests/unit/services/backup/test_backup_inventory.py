@@ -1,7 +1,5 @@
 """Inventories show each loss that changes a restore, and no other (BACKUP-5)."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import tracemalloc

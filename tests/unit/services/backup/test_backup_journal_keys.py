@@ -1,7 +1,5 @@
 """Goal (BACKUP-1): each entry of a journal leads to its key or to a comparison, and a copy counts only if it is listed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Journals, and when they hold every acknowledged change (JOURNAL-1, JOURNAL-2); the rows of backups."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 from itertools import combinations, product

@@ -1,7 +1,5 @@
 """The pure rules by which a restore to an earlier time withholds access (CATALOG-4), also against forged states."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

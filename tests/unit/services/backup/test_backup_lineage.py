@@ -1,7 +1,5 @@
 """Serials tell a cluster from its copies, and only a confirmation ends a hold (BACKUP-3, BACKUP-6)."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Any
 from unittest.mock import AsyncMock, patch

@@ -1,7 +1,5 @@
 """A status request makes a backup's leader look at its target. The leader runs on virtual time."""
 
-from __future__ import annotations
-
 import math
 from unittest.mock import Mock
 

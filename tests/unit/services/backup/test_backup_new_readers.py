@@ -1,7 +1,5 @@
 """Whom a peer calls a new reader of a restore, and which buckets it refuses (CATALOG-3)."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Awaitable, Callable
 from typing import Any

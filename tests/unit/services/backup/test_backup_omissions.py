@@ -1,7 +1,5 @@
 """Which buckets no backup copies, and what is said about them."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import MagicMock

@@ -1,7 +1,5 @@
 """Pruning spares what a doubtful clock or a damaged target leaves in doubt (BACKUP-2, BACKUP-5, BACKUP-7)."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import suppress
 from types import SimpleNamespace

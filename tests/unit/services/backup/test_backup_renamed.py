@@ -1,7 +1,5 @@
 """Goal: a renamed version gets the content that the target has already, and never another one."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 import os

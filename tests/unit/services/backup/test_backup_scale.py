@@ -1,7 +1,5 @@
 """The comparison of a backup over synthetic listings: time and memory at two sizes (docs/benchmarks.md)."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

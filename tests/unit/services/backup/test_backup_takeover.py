@@ -1,7 +1,5 @@
 """A takeover is allowed only if the cluster has the backup's newest state (TAKEOVER-1, TAKEOVER-2)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any

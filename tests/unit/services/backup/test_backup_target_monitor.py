@@ -1,7 +1,5 @@
 """A claim holds only for the target that was compared (EXCHANGE-1)."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 from unittest.mock import AsyncMock, Mock

@@ -1,7 +1,5 @@
 """Goal (BACKUP-4, BACKUP-5): `backup check --from` passes only what a restore would get, and blames no pruned file."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path

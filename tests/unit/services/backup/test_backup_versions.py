@@ -1,7 +1,5 @@
 """Versions out of a bucket and back in, on virtual time, while garbage is collected."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import contextlib

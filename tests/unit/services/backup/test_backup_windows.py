@@ -1,7 +1,5 @@
 """Goal (WINDOW-1): a key with very many versions is backed up like any other, in bounded memory."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 from collections.abc import AsyncIterator, Iterator, Mapping

@@ -7,8 +7,6 @@ quiet     A backup that has always copied everything gives exit code 0, whatever
 The command and the copier are the real ones. The reference knows only what each backup was told to copy, and when.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shlex

@@ -1,7 +1,5 @@
 """The pure decisions of a restore, each against a plain statement of what it must give."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

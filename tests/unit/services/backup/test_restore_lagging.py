@@ -1,7 +1,5 @@
 """What a restore asks if its backup was still catching up."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 import click

@@ -1,7 +1,5 @@
 """Goal (CHOICE-1): each rule that ranks a kit's backups, or warns of one, decides the case that it was made for."""
 
-from __future__ import annotations
-
 import asyncio
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, patch

@@ -1,7 +1,5 @@
 """The notes that a restore prints."""
 
-from __future__ import annotations
-
 from tools.restoring.sending.report import MAX_NAMED, RestoreReport
 
 

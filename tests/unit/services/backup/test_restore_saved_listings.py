@@ -1,7 +1,5 @@
 """Goal: a saved listing stands in for the target only if it is complete, and only where an older one does no harm."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import closing

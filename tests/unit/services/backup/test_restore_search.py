@@ -4,8 +4,6 @@ The command and the copier are the real ones; `tests/support/restore` has the mo
 stories on a real peer.
 """
 
-from __future__ import annotations
-
 import re
 import shlex
 import time

@@ -1,7 +1,5 @@
 """What `atoll backup restore` says and asks in single stories, with the models of test_restore_search.py."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from types import SimpleNamespace

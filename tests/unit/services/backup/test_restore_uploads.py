@@ -1,7 +1,5 @@
 """Goal: a restore uploads many small objects at once, so that they share flushes, but only a few large ones."""
 
-from __future__ import annotations
-
 from threading import Barrier
 from unittest.mock import Mock
 

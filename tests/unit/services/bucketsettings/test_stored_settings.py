@@ -1,7 +1,5 @@
 """Goal: the settings of a bucket are stored as released peers store and read them."""
 
-from __future__ import annotations
-
 import msgpack
 
 from tests.support.s3.inside import SimS3

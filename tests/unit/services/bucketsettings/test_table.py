@@ -1,7 +1,5 @@
 """Goal: what is kept beside the table of bucket settings agrees with it."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

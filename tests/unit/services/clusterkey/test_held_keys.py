@@ -1,7 +1,5 @@
 """Which keys a peer uses, accepts and keeps, by its files and its epoch."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path

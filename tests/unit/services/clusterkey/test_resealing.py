@@ -1,7 +1,5 @@
 """What becomes of the stored secrets and marks of a cluster with one of everything."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from typing import Any

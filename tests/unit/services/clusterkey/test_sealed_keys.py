@@ -1,7 +1,5 @@
 """A disk that holds no plain key still starts, after a crash at any write and after any mistake with the master key."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress

@@ -1,7 +1,5 @@
 """Moves on virtual time. Ann moves `a/` to `b/` in her bucket through the first of three peers, in batches of two."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

@@ -1,7 +1,5 @@
 """Goal: ESCAPE-1 and ESCAPE-2, at a target that hides folders as SeaweedFS does."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re

@@ -1,7 +1,5 @@
 """The laws of hidden names, and their definition in docs/internals/formats.md."""
 
-from __future__ import annotations
-
 import asyncio
 from base64 import urlsafe_b64encode
 from collections.abc import AsyncIterator

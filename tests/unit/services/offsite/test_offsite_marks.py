@@ -1,7 +1,5 @@
 """Goal: the marks at a target keep BACKUP-2 and BACKUP-3, and a target of format 1 stays readable."""
 
-from __future__ import annotations
-
 import asyncio
 import tarfile
 from contextlib import suppress

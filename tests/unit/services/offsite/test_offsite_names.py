@@ -1,7 +1,5 @@
 """Goal: the names at a target keep FILENAME-1 to FILENAME-3 for every key, and never change."""
 
-from __future__ import annotations
-
 import unicodedata
 
 import pytest

@@ -1,7 +1,5 @@
 """Negative controls of the backup. Each replaces one method of the product, and has a schedule that needs it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

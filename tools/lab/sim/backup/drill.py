@@ -4,8 +4,6 @@ The spare is a model, but snapshots and decisions are the product's. After each 
 the spare may then take over a copy of the target, it must hold exactly the newest state.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from msgspec.structs import replace

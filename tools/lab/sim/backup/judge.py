@@ -8,8 +8,6 @@ BACKUP-5: a check names every folder that has lost a file of the inventory, and 
 HIDDEN-1: with hidden names, no part of a key is a folder's name.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import re

@@ -1,7 +1,5 @@
 """The target of a backup, in memory, with faults. It runs on any event loop, the virtual one included."""
 
-from __future__ import annotations
-
 import asyncio
 import builtins
 import copy

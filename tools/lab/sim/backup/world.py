@@ -5,8 +5,6 @@ cleanly. Judged: BACKUP-1, BACKUP-2 and BACKUP-5 (`judge`), and that the backup 
 A seed draws a plain backup, or an encrypted one of format 1 or 2, whose buckets are encrypted, too.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import copy

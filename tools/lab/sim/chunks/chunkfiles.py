@@ -4,8 +4,6 @@ It does what `peer/storage/chunkfiles.py` does with threads: write, sync, report
 Every operation ends in a callback on the loop. `unsafe` removes one rule at a time, to show that the order matters.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from functools import partial

@@ -1,7 +1,5 @@
 """Negative controls of the order of disk operations. The simulated chunk store breaks one rule at a time."""
 
-from __future__ import annotations
-
 from tools.lab.sim.chunks.world import ChunkWorld, run_chunk_seed
 from tools.lab.sim.control import Control, built_with, by_name
 

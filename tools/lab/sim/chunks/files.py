@@ -9,8 +9,6 @@ BLOCK-3  A created file survives a crash for certain only once its directory was
 BLOCK-4  A punched range reads as zeros. A crash affects it like a write of zeros.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from dataclasses import dataclass, field

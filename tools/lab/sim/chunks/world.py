@@ -4,8 +4,6 @@ Checked: an acknowledged chunk or fragment that no client deleted reads back who
 ever returns wrong bytes (P5). The segments' state machine never breaks one of its invariants.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from typing import Any

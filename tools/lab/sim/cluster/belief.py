@@ -5,8 +5,6 @@ seconds is believed dead, and its return is announced at once. As in the real pr
 through a third one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable

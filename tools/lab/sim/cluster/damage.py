@@ -1,7 +1,5 @@
 """Counts damage on a simulated disk: rows whose checksum is wrong, chunks whose bytes do not match their name."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from atoll.errors import Corrupt

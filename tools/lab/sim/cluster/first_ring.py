@@ -1,7 +1,5 @@
 """The machines of simulated clusters, and the first epoch of their ring."""
 
-from __future__ import annotations
-
 from functools import lru_cache
 from hashlib import blake2b
 

@@ -1,7 +1,5 @@
 """Reads from simulated disks which registers, copies and fragments they hold, whatever their peers believe."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A cluster of simulated peers, to which clients send requests. Each runs on a machine that can be made to fail."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """Rings that are founded at an old format level, by the release before this one. Restarts upgrade their peers."""
 
-from __future__ import annotations
-
 import random
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """Messages between replicas in words, for the lines of a story."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from peer.replication import messages as m

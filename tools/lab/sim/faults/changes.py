@@ -4,8 +4,6 @@ They are drawn like any other fault, so everything else happens during them: cra
 slow and full disks. At most one machine at a time is lost for good, and the next one only when the ring is whole.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable

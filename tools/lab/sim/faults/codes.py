@@ -1,7 +1,5 @@
 """Faults of runs with an erasure code: the code is set, changed and switched off, and what makes coding hard happens."""
 
-from __future__ import annotations
-
 import asyncio
 
 from ring.changes import drained, undrained, with_code

@@ -1,7 +1,5 @@
 """Owners that fall behind each other, so that the sources of a merge or a listing hold different rows."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 

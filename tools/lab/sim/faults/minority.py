@@ -3,8 +3,6 @@
 In such a run every request to an unharmed peer must succeed (`judges.availability`).
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable

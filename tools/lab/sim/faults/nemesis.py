@@ -5,8 +5,6 @@ nothing: a cluster that never works (so each fault ends), and losses beyond the 
 run on a wrong disk or have a damaged row, P2).
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable

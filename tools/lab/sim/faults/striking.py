@@ -1,7 +1,5 @@
 """The base of all faults: the cluster, random choices, and the decision whether a machine may be lost."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable

@@ -8,8 +8,6 @@ With a code, any copy or set of fragments may be about to be deleted for the sak
 readable, and a chunk may lose no more than m of its places: one after an acknowledgement, m once it is whole.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Collection, Iterable

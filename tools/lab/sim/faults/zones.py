@@ -1,7 +1,5 @@
 """Faults that strike all peers of one machine at once. Here a machine is a zone."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Negative controls of the founding of a cluster. Random faults show them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any

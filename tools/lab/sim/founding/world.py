@@ -8,8 +8,6 @@ Judged: no disk ever holds a second cluster; machines whose lists or options dif
 every disk becomes a member, unless the ring or a partition has lost its majority.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

@@ -6,8 +6,6 @@ while their process does not run, TCP that repeats lost packets after Linux's ti
 ends and another starts.
 """
 
-from __future__ import annotations
-
 import heapq
 import random
 from dataclasses import dataclass, field

@@ -3,8 +3,6 @@
 `measure`, `stalls`, `cut_off` and `notice_s` are the experiments, on a `World`; `gossip_sim` prints their results.
 """
 
-from __future__ import annotations
-
 import gc
 import math
 import time

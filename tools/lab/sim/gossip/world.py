@@ -3,8 +3,6 @@
 The same seed repeats a run exactly. The network and the machines are simulated by `tools/lab/sim/gossip/air.py`.
 """
 
-from __future__ import annotations
-
 import random
 from dataclasses import dataclass, field, fields
 from typing import Final

@@ -1,7 +1,5 @@
 """Judges availability (P9): a request to a peer that reaches a majority of all owners gets an answer, and no 5xx."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from collections.abc import Sequence

@@ -19,8 +19,6 @@ LINEAR-5  A value that no unplaced operation can write again must not be overwri
     operation still has to find it. (Values are mostly written once, so this ends most dead ends.)
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -10,8 +10,6 @@ There are two kinds of faults:
   pages come from chosen states (SCAN-1 in peer/replication/registers/scan.py), so this is a fault, too.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

@@ -11,8 +11,6 @@ ORDER-1  The ids of versions have the order in which they became current. This h
     not among null versions, as a bucket that never kept versions does not order them.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass

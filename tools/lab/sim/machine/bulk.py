@@ -1,7 +1,5 @@
 """Bulk transfers between simulated peers: what the bulk client and the bulk service do with threads, on virtual time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Annotated, Any, NamedTuple

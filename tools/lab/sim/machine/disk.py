@@ -7,8 +7,6 @@ became visible. After a crash exactly the durable transactions remain, and perha
 but was never acknowledged.
 """
 
-from __future__ import annotations
-
 import random
 from bisect import bisect_left, insort
 from collections.abc import Callable, Iterator, Sequence

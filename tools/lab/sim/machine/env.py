@@ -5,8 +5,6 @@ Everything that reaches a peer from outside (a timer, a message, a finished comm
 nothing of the old one reaches it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable, Coroutine

@@ -4,8 +4,6 @@ The bytes are on the machine (`SimDisk.extents`) and outlive processes. In one w
 bytes whose row was removed are freed as soon as no reader uses them.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice

@@ -4,8 +4,6 @@ The core starts itself (CORE-1). A simulator chooses a `Setup`, and says what go
 process ends.
 """
 
-from __future__ import annotations
-
 import random
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping, Sequence

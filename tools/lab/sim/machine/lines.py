@@ -4,8 +4,6 @@ Transfers share an uplink evenly, in steps. While any runs, the uplink's queue i
 packet only delays its message, as TCP sends it again.
 """
 
-from __future__ import annotations
-
 import random
 from collections import defaultdict
 from collections.abc import Mapping

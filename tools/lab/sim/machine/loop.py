@@ -8,8 +8,6 @@ It implements the methods of `asyncio.AbstractEventLoop` that tasks, futures and
 spends much of its time in them, so there is no debug mode, and timers are compared without Python code.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import sys

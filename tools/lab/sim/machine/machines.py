@@ -3,8 +3,6 @@
 `Machine` starts, pauses and crashes a process, whatever that runs. `host` runs a peer on it.
 """
 
-from __future__ import annotations
-
 import random
 
 from tools.lab.sim.machine.disk import DiskTraits, SimDisk, SimRows

@@ -1,7 +1,5 @@
 """The motor of a simulated hard disk, which spins down and up."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 

@@ -6,8 +6,6 @@ msgpack cannot carry fails here too. It is harsher than the TCP connections it s
 overtake each other, come twice, and may reach a process that has restarted since.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """What the parts of one seeded run share, and how a run ends."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """A scratch file in memory, which can be full or damaged."""
 
-from __future__ import annotations
-
 from atoll.errors import Full
 
 

@@ -1,7 +1,5 @@
 """Stand-ins for the parts of a real peer that a simulated one lacks. Each is passed by name where the product needs it."""
 
-from __future__ import annotations
-
 from peer.objects.store import ClusterChecks
 from peer.replication.replica import LocalMachine, Replica
 from ring.epoch import Epoch

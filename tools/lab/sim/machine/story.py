@@ -4,8 +4,6 @@ The digest identifies a run bit for bit. So a seed can be repeated with its line
 the same run.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from hashlib import blake2b

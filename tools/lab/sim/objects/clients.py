@@ -1,7 +1,5 @@
 """What all clients of whole peers share: the values that they write, and what the answers to their requests mean."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """Directed runs of whole peers with an erasure code, for violations that random faults seldom cause."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import replace

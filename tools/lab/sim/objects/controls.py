@@ -1,8 +1,6 @@
 """Negative controls of whole peers: one safeguard is removed at a time. Its absence is shown by random faults, or by a
 schedule written for it."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from copy import copy

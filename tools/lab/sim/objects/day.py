@@ -3,8 +3,6 @@
 `atoll sim objects --hours 24 --peers 12` simulates a day of twelve peers. No acknowledged object may be lost.
 """
 
-from __future__ import annotations
-
 from peer.replication.garbage.garbage import GRACE_S, PASS_EVERY_S
 from peer.replication.garbage.purge import AGE_S
 from peer.replication.healing.scrub import EVERY_S

@@ -1,7 +1,5 @@
 """Checks the final state: the disks hold exactly what the heads name, in the form and places that the epoch asks for."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from blake3 import blake3

@@ -1,7 +1,5 @@
 """Runs many seeds of whole peers. Every fault and safeguard listed here must occur, or it was not tested."""
 
-from __future__ import annotations
-
 from tools.lab.sim import batch
 from tools.lab.sim.batch import Totals
 from tools.lab.sim.faults.codes import CODE_FAULTS

@@ -4,8 +4,6 @@ A lifecycle rule's deletion names the version that was judged, so it must not re
 worker pauses between looking at an object and deleting it, as a real peer may at any time.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -5,8 +5,6 @@ acknowledged, bytes with references are deleted, or a member leaves. What faults
 the loss that was promised to be survived.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import partial
 from typing import Any

@@ -4,8 +4,6 @@ Judged: status is healthy within a few minutes (P7). With short periods, the nex
 repair what leaves a real cluster degraded for an hour.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace

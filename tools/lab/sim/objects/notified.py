@@ -4,8 +4,6 @@ Judged: each acknowledged put has its event (EVENT-1), and these events first ar
 (NOTIFY-2). A put that changed nothing has no event, unless that is marked as unconfirmed (EVENT-3).
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import random

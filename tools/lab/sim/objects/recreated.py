@@ -4,8 +4,6 @@ So most peers have cached the record of a former bucket, whose encryption key is
 the bucket exists throughout each use, and no use may be told that something is missing.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial

@@ -6,8 +6,6 @@ Some clients first complete the upload with other bytes in one part, and that re
 upload, or send the part again and go on. `NamedParts` checks that the object is the one whose completion has succeeded.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

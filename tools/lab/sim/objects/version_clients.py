@@ -5,8 +5,6 @@ key's history is linearizable (`versioned`), what is read is what was written, a
 completely.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace

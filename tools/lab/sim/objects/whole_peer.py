@@ -1,7 +1,5 @@
 """The product's object layer in a simulated process, and what the judges observe of it."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ The real judges of `peer.health.status` get every running peer's report. What th
 damage that no read or scrub has met, and for NOTICE_S the hints that a coordinator had only in memory when it crashed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping
 from typing import cast

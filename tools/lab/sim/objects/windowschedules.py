@@ -1,7 +1,5 @@
 """Directed runs in which a fault strikes while the chunks of a put are written and not confirmed (CONFIRM-3, CONFIRM-4)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

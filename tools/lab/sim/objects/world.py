@@ -7,8 +7,6 @@ Judged: each key is linearizable (P3), what is read is what was written (P5), no
 nothing referenced is ever deleted), and at the end the disks hold exactly what the heads name.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import random

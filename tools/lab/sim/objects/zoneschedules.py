@@ -1,7 +1,5 @@
 """Directed runs in which fallbacks could leave all copies of a chunk on one machine (SPREAD-1, SPREAD-2)."""
 
-from __future__ import annotations
-
 import asyncio
 
 from blake3 import blake3

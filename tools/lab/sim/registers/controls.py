@@ -1,7 +1,5 @@
 """Negative controls of registers, listings, changes of the ring and automatic removal."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from functools import partial
 from typing import Any

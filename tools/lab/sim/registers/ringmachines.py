@@ -3,8 +3,6 @@
 Each breaks a promise if, and only if, one rule is removed (`controls`).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from functools import partial

@@ -4,8 +4,6 @@
 every seed. Each of the others breaks a promise if, and only if, one safeguard is missing (docs/internals/consensus.md).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

@@ -5,8 +5,6 @@ decides which peer has which role, the keys and the exact times. `World` runs a 
 then heals, reads everything and judges as always.
 """
 
-from __future__ import annotations
-
 import asyncio
 
 from peer.replication.messages import ACCEPT, PREPARE

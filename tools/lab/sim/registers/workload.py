@@ -4,8 +4,6 @@ Every written value is new, so a value that is read identifies its writer. Some 
 repeat the value: a value beside the bytes of another one is a fault.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections import Counter

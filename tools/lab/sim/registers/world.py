@@ -3,8 +3,6 @@
 The same seed and options give the same run, bit for bit, in any process: `Result.digest` shows it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import random
 from collections.abc import Awaitable, Callable

@@ -1,8 +1,6 @@
 """Negative controls of the model of versions: one rule is left out at a time. Its absence is shown by
 random schedules, or by one written for it."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from tools.lab.sim.control import Control, Replaced, by_name

@@ -25,8 +25,6 @@ order    Readers ask the head first, then history.
 Read `Coordinator.write` first, then `remove` and `settle`.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Generator, Iterable
 from functools import partial

@@ -4,8 +4,6 @@ Judged: all answers are linearizable (`versioned`), where a listing counts as on
 that remain at the end follow from the answers; and a version that garbage collection called dead is never seen again.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections import Counter
