@@ -9,7 +9,7 @@ from functools import cache
 from math import isfinite
 from typing import TYPE_CHECKING, Any, Literal, cast, get_args, get_origin, get_type_hints, is_typeddict
 
-from peer.base.reports.beliefs import NO_OPINION
+from peer.base.reports.beliefs import no_opinion
 
 if TYPE_CHECKING:
     from peer.base.reports.records import (
@@ -114,7 +114,7 @@ def _empty(name: str, kind: Any) -> object:
     if name == "word":
         return "unknown"
     if name == "opinion":
-        return NO_OPINION  # the page always needs a sentence, also before the first answer
+        return no_opinion()  # the page always needs a sentence, also before the first answer
     if is_typeddict(kind):
         return _repaired_record({}, kind)
     if type(None) in get_args(kind):

@@ -11,7 +11,6 @@ if TYPE_CHECKING:
 
 STATES: Final[Sequence[State]] = ("alive", "suspect", "dead", "left", "unknown")
 """The best first."""
-NO_OPINION: Final[Opinion] = {"agree": None, "sentences": ["no peer has reported its view yet"], "usual": {}}
 
 
 def belief(view: View, member: str) -> State | None:
@@ -30,3 +29,7 @@ def sides(views: Collection[View], member: str) -> Sides:
         if state := belief(view, member):
             by_state.setdefault(state, []).append(view)
     return sorted(by_state.items(), key=lambda side: (len(side[1]), -STATES.index(side[0])))
+
+
+def no_opinion() -> Opinion:
+    return {"agree": None, "sentences": ["no peer has reported its view yet"], "usual": {}}

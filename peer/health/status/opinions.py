@@ -13,7 +13,7 @@ from collections import Counter
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Final
 
-from peer.base.reports.beliefs import NO_OPINION, STATES, belief, sides
+from peer.base.reports.beliefs import STATES, belief, no_opinion, sides
 from peer.base.reports.node_status import DOWN_WORDS, LIVING
 from peer.base.words import names
 
@@ -32,7 +32,7 @@ def with_opinion(members: list[Member], views: list[View]) -> Views:
 def _compare(members: Sequence[Member], views: Sequence[View]) -> Opinion:
     reporting = {view["id"]: view for view in views if view["believes"] is not None}
     if not members or not reporting:
-        return NO_OPINION
+        return no_opinion()
     # This runs every second, so only the few members that some view lists are compared.
     doubted = {member for view in reporting.values() for member in view["believes"] or ()}
     prevailing: dict[str, State] = {}  # by member, what most peers believe
