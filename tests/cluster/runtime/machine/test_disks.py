@@ -128,6 +128,8 @@ def test_directories_of_earlier_peers_are_served_together_and_go_back(tmp_path: 
         machine = world.machines[0]
         machine.disks, machine.options = [peers.place(index).directory for index in (2, 0, 1)], []
         machine.port = peers.place(0).api_port - 1
+        for name in ("ATOLL_ROOT_ACCESS_KEY", "ATOLL_ROOT_SECRET_KEY"):  # those peers have made their own
+            del machine.environment[name]
         machine.start().wait_ready()
         peers.forget_connections()
         assert peers.call("GET", OBJECT).body == BODY
