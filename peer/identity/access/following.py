@@ -113,7 +113,7 @@ class Follower:
     async def _next(self, over: bool) -> Link:
         link, moving, ids = self.link, self.link.moving, self._ctx.gate.share_ids
         if moving is None or (moving.has_ended and link.share_id and id_key_of(link)):
-            return await ids.checked(link, self._ctx.accounts)
+            return await ids.checked(link)
         outcome = await self._outcome(moving, over) or link
         if outcome.moving is not None or not id_key_of(outcome):
             return outcome

@@ -13,11 +13,9 @@ GUEST-8  A link opens its name only while the object there has its id. A folder 
 
 import math
 from contextlib import suppress
-from itertools import takewhile
 from typing import Final
 
 from atoll.errors import Conflict, Full, NotFound
-from peer.base.times import SECOND_US
 from peer.identity.accounts.records import CONFIRMED, SHARE_ID, Link, Moving, updated
 from peer.identity.accounts.service import Accounts
 from peer.identity.accounts.sweep import Rule
@@ -37,8 +35,6 @@ SAMPLE_SIZE: Final = 1000
 """A folder is recognised by this many of its first objects."""
 MAX_MARKED: Final = 100
 """So many of a file's newest versions get its id."""
-AUDIT_DELAY_US: Final = 60 * SECOND_US
-"""A link's own row in the audit log is written at the end of the request that makes it."""
 _IMPLIED_MARKER: Final = ObjectPut(
     Attributes("application/octet-stream", more=fields.IMPLIED.into(None, True)),
     size=0,
@@ -78,7 +74,7 @@ class ShareIds:
         self._objects = objects
         self._replica = replica
 
-    async def checked(self, link: Link, accounts: Accounts) -> Link:
+    async def checked(self, link: Link) -> Link:
         """Return the link as GUEST-8 wants it: unchanged, ended, revived, or with an id. No move may be announced."""
         if not id_key_of(link):
             return link
@@ -93,14 +89,14 @@ class ShareIds:
             if not await self._can_check(link, cached=True):
                 return link
             if head is not None and head.share_id == link.share_id and _is_unchecked_file_link(link):
-                link = await self._confirmed_file(link, head, accounts)
+                link = await self._confirmed_file(link, head)
             if head is None or head.share_id != link.share_id:
                 if link.is_prefix and not link.lost_files and await self._has_outlived_marker(link):
                     # Only the sweep stores a missing marker, because the files may be about to be deleted, too.
                     is_missing = head is None or head.is_marker
                     return link if is_missing else await self.identified(link, link.share_id)
                 return self._ended(link, head)
-            if link.moving is None or not await self._is_back(link, link.moving, head, accounts):
+            if link.moving is None or not await self._is_back(link, link.moving, head):
                 return link
             return link.revived()
 
@@ -154,7 +150,7 @@ class ShareIds:
 
     async def settle(self, link: Link, accounts: Accounts) -> Link:
         """Store what `checked` returns."""
-        checked = await self.checked(link, accounts)
+        checked = await self.checked(link)
         return link if checked == link else await accounts.links.relocate(link, checked)
 
     async def confirm_folder(self, link: Link, accounts: Accounts) -> None:
@@ -181,40 +177,21 @@ class ShareIds:
 
         return Rule(table=accounts.tables.links, over=is_due, update=check)
 
-    async def _confirmed_file(self, link: Link, head: Head, accounts: Accounts) -> Link:
-        """0.36 gave a folder's id to files in it, so an earlier file of this name may have had the same id. If that cannot
-        be ruled out, the link gets an id that no file has, and so ends for good."""
-        is_doubtful = not await self._is_as_old_as(link, head) and await self._may_have_id_of_folder(
-            link, accounts
-        )
-        share_id = self._objects.new_share_id() if is_doubtful else link.share_id
+    async def _confirmed_file(self, link: Link, head: Head) -> Link:
+        """0.36 gave a folder's id to files in it, so an earlier file of this name may have had the same id. Nothing need be
+        left of that folder. So a link that may be older than its file gets an id that no file has, and ends for good."""
+        share_id = link.share_id if await self._is_as_old_as(link, head) else self._objects.new_share_id()
         return updated(link, {SHARE_ID: share_id, CONFIRMED: head.occupied_since_us})
-
-    async def _may_have_id_of_folder(self, link: Link, accounts: Accounts) -> bool:
-        """A mirror may have deleted the marker that had the id. Then the folder's links still have it. If those are gone,
-        too, the audit log shows only that the folder once had some id."""
-        markers = {folder: await self.head_at(link.bucket, folder) for folder in folders_above(link.key)}
-        if not markers:  # it is in no folder
-            return False
-        if any(marker and marker.share_id == link.share_id for marker in markers.values()):
-            return True
-        others = await accounts.links.into(await self._objects.buckets.find(link.bucket, cached=True))
-        if any(other.is_prefix and other.share_id == link.share_id for other in others):
-            return True
-        for folder, marker in markers.items():
-            marked_us = math.inf if marker is None or marker.is_marker else marker.modified_us
-            if marked_us > link.created_us and (
-                not await accounts.audit.reaches_back_to(link.created_us + AUDIT_DELAY_US)
-                or await accounts.audit.first_shared_us(link.bucket, folder) < marked_us
-            ):
-                return True
-        return False
 
     async def _is_as_old_as(self, link: Link, head: Head) -> bool:
         """Whether the file's versions show that it has not been deleted since the link was made."""
-        versions = takewhile(lambda old: not old.is_marker, [head, *await self._newest_versions(link)])
-        # `occupied_since_us` is the later time only after a restore from a backup.
-        return any(min(old.occupied_since_us, old.modified_us) < link.created_us for old in versions)
+        for old in [head, *await self._newest_versions(link)]:
+            # `occupied_since_us` is the later time only after a restore from a backup.
+            if not old.is_marker and min(old.occupied_since_us, old.modified_us) < link.created_us:
+                return True
+            if old.is_marker or old.version == NULL:  # a null version may have replaced a delete marker
+                break
+        return False
 
     async def _newest_versions(self, link: Link) -> list[Head]:
         page = await self._objects.versions(link.bucket, prefix=link.key, limit=MAX_MARKED)
@@ -258,16 +235,14 @@ class ShareIds:
         files = await self.files(link.bucket, id_key_of(link), SAMPLE_SIZE)
         return any(_belongs_to_shared_folder(link, head) for head in files)
 
-    async def _is_back(self, link: Link, ending: Moving, head: Head, accounts: Accounts) -> bool:
+    async def _is_back(self, link: Link, ending: Moving, head: Head) -> bool:
         """Whether an object with the id of an ended link is its restored file or folder."""
         if link.is_prefix:
             has_files = not head.is_implied or await self.has_files(link)
             return has_files and not await self._was_reused(link, ending, head)
+        # The id alone is no proof, because 0.36 gave a folder's id to files in it, whatever had their names before.
         continued = fields.CONTINUES.of(head.more)
-        if (counter_of(continued) if continued else head.modified_us) <= ending.since_us:
-            return True
-        # 0.36 also gave a folder's id to files in it, regardless of what had their names before.
-        return not await self._may_have_id_of_folder(link, accounts)
+        return (counter_of(continued) if continued else head.modified_us) <= ending.since_us
 
     async def _was_reused(self, link: Link, ending: Moving, marker: Head) -> bool:
         """Whether a restored folder also holds files that were stored under its name while it was deleted."""

@@ -11,9 +11,7 @@ AUDIT-4  Each creation and deletion of a bucket, and each change of a setting, h
     setting's text it has only sites, never a title, tag, condition, or the name of a file or folder.
 """
 
-import asyncio
 import logging
-import math
 from collections import OrderedDict
 from typing import Final
 
@@ -49,8 +47,6 @@ class Audit:
         self._number = 0
         self._failures: OrderedDict[str, tuple[int, float]] = OrderedDict()
         """By network: how many failures were written, and when the count ends."""
-        self._shared_folders: dict[str, int] | None = None
-        self._scanning = asyncio.Lock()
 
     async def note(
         self, kind: str, who: str, about: str = "", *, user: bytes = b"", network: str = "", result: str = OK,
@@ -104,26 +100,6 @@ class Audit:
             if begin is None or len(hits) >= limit:
                 break
         return Page(hits, begin)
-
-    async def reaches_back_to(self, time_us: int) -> bool:
-        """False if the rows of that time have expired, or the cluster was restored from a backup since."""
-        oldest = await self._table.all(b"", 1)
-        return bool(oldest) and oldest[0].time_us <= time_us
-
-    async def first_shared_us(self, bucket: str, folder: bytes) -> float:
-        """When a folder was first shared; infinite if never. A peer reads the log once, so it may miss later shares. Only
-        those of 0.36 matter."""
-        async with self._scanning:
-            if self._shared_folders is None:
-                first_us: dict[str, int] = {}
-                async for row in self._table.each():
-                    may_be_folder = row.about.endswith("/") or len(row.about) == MAX_CHARACTERS
-                    if row.kind.startswith("share.") and row.result == OK and may_be_folder:
-                        first_us.setdefault(row.about, row.time_us)
-                self._shared_folders = first_us
-        return self._shared_folders.get(
-            f"{bucket}/{folder.decode(errors='replace')}"[:MAX_CHARACTERS], math.inf
-        )
 
 
 def _redacted(reader: Caller, row: Audited) -> Audited:

@@ -4,6 +4,7 @@ import asyncio
 import json
 from contextlib import closing
 from contextvars import Context
+from urllib.parse import urlsplit
 
 import pytest
 
@@ -15,7 +16,7 @@ from peer.identity.accounts.records import CONFIRMED, Limits, updated
 from peer.objects import fields
 from peer.objects.callers import as_system
 from peer.objects.commit import Commit
-from peer.objects.heads import NEVER, Head
+from peer.objects.heads import NEVER, SUSPENDED, Head
 from peer.objects.lifecycle.rules import Lifecycle
 from peer.objects.versions.locks import Lock
 from tests.support.accounts.links import ENDED, Box
@@ -141,7 +142,7 @@ def test_a_link_of_0_36_opens_only_a_file_that_is_surely_its_own(
         if history != "unchanged":
             store(b"own" if history == "overwritten" else b"secret")
     box.wait(62 if is_swept else 0.5)
-    is_unprovable = history == "overwritten" and has_folder_id and box.box.versioning == NEVER
+    is_unprovable = history == "overwritten" and box.box.versioning == NEVER
     if history == "namesake" or is_unprovable:
         if not is_swept:  # otherwise the sweep alone must have checked it
             assert box.opens(link) == ENDED
@@ -155,15 +156,20 @@ def test_a_link_of_0_36_opens_only_a_file_that_is_surely_its_own(
         assert box.opens(link) == box.opens(folder, "e/a") == b"saved"
 
 
-@pytest.mark.parametrize("folder_is", ["still shared", "unshared", "shared anew", "not in the log"])
+@pytest.mark.parametrize("folder_is", ["still shared", "unshared", "shared anew"])
+@pytest.mark.parametrize("shared", ["d/", "d/a"], ids=["folder", "partial prefix"])
 @pytest.mark.parametrize("is_end_recorded", [False, True])
-def test_a_link_of_0_36_stays_ended_although_its_folder_has_lost_its_marker(box, is_end_recorded, folder_is):
+def test_a_link_of_0_36_stays_ended_although_its_folder_has_lost_its_marker(
+    box, is_end_recorded, shared, folder_is
+):
     def store(content: bytes) -> None:
         box.put("d/a", content)
         box.run(box.objects.set_share_id("box", b"d/a", None, folder_id))
 
     box.put("d/a")
-    folder = box.share("d/")
+    folder = urlsplit(
+        json.loads(box.api("POST", "/v1/shares", {"bucket": "box", "prefix": shared}).body)["url"]
+    ).path
     folder_id = box.run(box.objects.find("box", b"d/")).head.share_id
     store(b"own")
     link = box.share("d/a")
@@ -176,10 +182,6 @@ def test_a_link_of_0_36_stays_ended_although_its_folder_has_lost_its_marker(box,
     if folder_is != "still shared":
         box.run(box.accounts.links.revoke(box.ann.id, folder.rpartition("/")[2]))
     box.delete("d/")
-    if folder_is == "not in the log":  # as after a restore from a backup
-        log = box.accounts.tables.audit
-        for key, _ in box.run(log.entries(b"", b"", 100))[0]:
-            box.run(log.delete(key))
     if folder_is == "shared anew":
         box.share("d/")
     assert box.opens(link) == ENDED
@@ -187,20 +189,17 @@ def test_a_link_of_0_36_stays_ended_although_its_folder_has_lost_its_marker(box,
     assert box.opens(link) == ENDED
 
 
-@pytest.mark.parametrize("shared", ["", "d/", "other/"])
-def test_a_link_of_0_36_to_an_overwritten_file_lives_if_no_folder_can_have_given_its_id(
-    box, shared, monkeypatch
-):
-    monkeypatch.setattr(Head, "overwriting", lambda new, old: new)
-    for key in ("d/a", "other/a"):
-        box.put(key)
+def test_a_link_of_0_36_ends_if_a_null_version_may_hide_a_deletion(versioned):
+    box = versioned
+    box.put("d/a")
     link = box.share("d/a")
     (row,) = box.run(box.accounts.links.of(box.ann.id))
     box.run(box.accounts.links.relocate(row, updated(row, {CONFIRMED: 0})))
-    if shared:
-        box.share(shared)
-    box.put("d/a", b"new")
-    assert box.opens(link) == b"new"
+    box.run(box.objects.buckets.set_versioning("box", SUSPENDED))
+    box.delete("d/a")
+    box.put("d/a", b"secret")
+    box.run(box.objects.set_share_id("box", b"d/a", None, row.share_id))
+    assert box.opens(link) == ENDED
 
 
 @pytest.mark.parametrize("is_used", [False, True])
@@ -559,8 +558,8 @@ def test_a_guest_gets_no_file_that_takes_the_name_after_the_check(box, name, mon
     box.put("d/a")
     link, checked, calls = box.share(name), ShareIds.checked, []
 
-    async def check_then_replace(self, link, links):
-        result = await checked(self, link, links)
+    async def check_then_replace(self, link):
+        result = await checked(self, link)
         if not calls:
             calls.append(asyncio.create_task(replace(), context=context))
             await calls[0]
