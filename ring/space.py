@@ -49,8 +49,8 @@ class Tolerance:
 
 
 def room_of(member: Member, rooms: Mapping[str, int]) -> int:
-    """A member's weight, or less if its disk is known to hold less. `rooms` has what disks hold, by member id."""
-    return max(1, min(member.weight, rooms.get(member.id, member.weight)))
+    """What a member's disk holds, by `rooms`. If that is unknown, its weight, which sets its share but is no limit."""
+    return max(1, rooms.get(member.id, member.weight))
 
 
 def usable_bytes(epoch: Epoch, rooms: Mapping[str, int] = MappingProxyType({})) -> int:

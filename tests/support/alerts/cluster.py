@@ -36,4 +36,4 @@ class FakeReports(Machines):
 
     def fill(self, part: float) -> None:
         self.used_bytes = int(part * self.epoch.members[0].weight)
-        self.more["storage"] = {"room_bytes": self.epoch.members[0].weight}
+        self.more["storage"] = dict.fromkeys(["room_bytes", "capacity_bytes"], self.epoch.members[0].weight)

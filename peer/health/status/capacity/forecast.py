@@ -59,8 +59,12 @@ class Writes(NamedTuple):
 
 
 def total_rooms(reports: Mapping[str, Report]) -> dict[str, int]:
+    """How many bytes each member can hold in all, on its file system and within its `--capacity`."""
     return {
-        member: rounded_coarsely(reports[member].get("used_bytes", 0) + spare)
+        member: min(
+            rounded_coarsely(reports[member].get("used_bytes", 0) + spare),
+            reports[member]["storage"]["capacity_bytes"],
+        )
         for member, spare in spare_bytes(reports).items()
     }
 

@@ -67,7 +67,7 @@ def free_bytes(epoch: Epoch, reports: Mapping[str, Report]) -> dict[str, int]:
     for member in epoch.members:
         if member.id in spare:
             report = reports[member.id]
-            capacity = report["storage"].get("capacity_bytes", member.weight)
+            capacity = report["storage"]["capacity_bytes"]
             is_full = report.get("full") and not full_database_disk(report)
             below_capacity = 0 if is_full else capacity - report.get("used_bytes", 0)
             free[member.id] = rounded_coarsely(max(0, min(spare[member.id], below_capacity)))

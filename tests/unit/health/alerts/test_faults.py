@@ -111,7 +111,8 @@ def test_disks_that_fill_are_one_fault_which_does_not_flap_at_its_limit() -> Non
 def test_a_disk_that_other_files_have_filled_is_nearly_full() -> None:
     cluster = FakeReports(1, 1, 1)
     cluster.used_bytes = 0
-    cluster.more = {"disk_bytes": 10**12, "storage": {"free_bytes": 4 * 10**10, "room_bytes": 3 * 10**10}}
+    storage = {"free_bytes": 4 * 10**10, "room_bytes": 3 * 10**10, "capacity_bytes": 10**12}
+    cluster.more = {"disk_bytes": 10**12, "storage": storage}
     assert "nearly_full" in cluster.faults()
 
 

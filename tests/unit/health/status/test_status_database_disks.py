@@ -22,7 +22,7 @@ class WithSsd(FakeReports):
         self.used_bytes = 10 * GIB
         disk = {"file_system": "ssd", "path": "/ssd", "movable": True, "full": used_part == 1}
         self.more = {
-            "storage": {"room_bytes": 1000 * GIB, "live_bytes": 9 * GIB},
+            "storage": {"room_bytes": 1000 * GIB, "capacity_bytes": 1000 * GIB, "live_bytes": 9 * GIB},
             "database_disk": disk | {"used_part": used_part, "free_bytes": int(free_gib * GIB)} | changes,
         }
         if used_part == 1:

@@ -94,7 +94,7 @@ def test_a_disk_that_holds_less_than_its_weight_limits_the_plan() -> None:
     coded = ring(3, 1, "2+1")
     told, plain = reports(coded, coded=7 * TB), with_code(coded, None)
     forecast.refuse_overfull(coded, plain, forecast.estimate_stored(coded, told))
-    told[coded.members[0].id]["storage"] = {"room_bytes": 6 * TB}
+    told[coded.members[0].id]["storage"] = {"room_bytes": 6 * TB, "capacity_bytes": 8 * TB}
     data = forecast.estimate_stored(coded, told)
     assert forecast.space_and_safety(coded, data)["usable_bytes"] == pytest.approx(12 * TB, rel=0.01)
     with pytest.raises(ChangeRefused, match=f"{coded.members[0].name} would be 117 % full"):

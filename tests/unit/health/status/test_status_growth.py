@@ -100,7 +100,7 @@ class Growing(Machines):
             fragments = round((self.data_bytes - self.small_bytes) * held)
             used = fragments + round(self.small_bytes * owned)
             report["healing"]["coding"] = SETTLED | {"held_bytes": fragments} | self.healing.get(name, {})
-        storage = {"room_bytes": used + 40 * GB}
+        storage = {"room_bytes": used + 40 * GB, "capacity_bytes": 10**12}
         return report | {"used_bytes": used, "storage": storage, "growth": self.kept.get(name, [])}
 
 

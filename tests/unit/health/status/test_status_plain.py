@@ -22,7 +22,7 @@ def test_the_key_comes_before_a_full_disk_and_nothing_is_said_to_continue() -> N
 def test_nobody_is_told_to_delete_without_a_majority() -> None:
     world = Machines(2)
     world.fail("m1-2")
-    world.more["m1-1"] = {"storage": {"room_bytes": world.used_bytes}}
+    world.more["m1-1"] = {"storage": dict.fromkeys(["room_bytes", "capacity_bytes"], world.used_bytes)}
     text = str(compose_message(world.told(), world.view.snapshot(), [], []))
     assert "100 % full" in text and "Free space" not in text
 

@@ -26,7 +26,8 @@ class Filled(Machines):
         one = self.member(member)
         room_bytes = GIB + self._free_gib.get(one.zone, 70) * GIB
         on = "all" if self._shared else one.name
-        return super()._report(member) | {"storage": {"room_bytes": room_bytes}, "file_system": on}
+        storage = {"room_bytes": room_bytes, "capacity_bytes": one.weight}
+        return super()._report(member) | {"storage": storage, "file_system": on}
 
 
 @pytest.mark.parametrize(

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from peer.health.status.capacity import forecast, room
 from ring.changes import Arrival, admitted, rebalanced, with_replicas
 from ring.levels import READS
 from ring.space import usable_bytes
@@ -104,6 +105,28 @@ def test_the_space_of_the_disk_itself_comes_before_new_disks() -> None:
     assert world.told()["reasons"][0]["message"].startswith("/mnt/disk2 on m1 is full")
     world.capacity, world.foreign = world.foreign, {}
     assert world.steps()[0] == {"do": "raise_capacity", "machine": "m1"}
+
+
+@pytest.mark.parametrize("code", ["", "2+1"])
+def test_a_capacity_limits_the_room_and_a_share_does_not(code: str) -> None:
+    world = Full(1, 1, 1, code=code)
+    fits, world.data_bytes = world.data_bytes, 0
+    reports = {one.id: world._report(one.id) for one in world.epoch.members}
+    lighter = replace(
+        world.epoch, members=tuple(replace(one, weight=one.weight // 10) for one in world.epoch.members)
+    )
+
+    def figures() -> list[int]:
+        in_status = room.of_cluster(lighter, room.free_bytes(lighter, reports))["bytes"]
+        return [
+            in_status,
+            forecast.space_and_safety(lighter, forecast.estimate_stored(lighter, reports))["usable_bytes"],
+        ]
+
+    assert figures() == pytest.approx([fits] * 2, rel=0.02)
+    for report in reports.values():
+        report["storage"]["capacity_bytes"] //= 2
+    assert figures() == pytest.approx([fits / 2] * 2, rel=0.02)
 
 
 def test_no_more_disks_are_advised_while_full_ones_give_their_data_away() -> None:
