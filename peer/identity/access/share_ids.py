@@ -12,6 +12,7 @@ GUEST-8  A link opens its name only while the object there has its id. A folder 
 """
 
 import math
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import Final
 
@@ -35,6 +36,8 @@ SAMPLE_SIZE: Final = 1000
 """A folder is recognised by this many of its first objects."""
 MAX_MARKED: Final = 100
 """So many of a file's newest versions get its id."""
+FILE_ID_BYTES: Final = 9
+"""A new file id is a byte longer than those of folders and of 0.36, which shows that no other file can have it."""
 _IMPLIED_MARKER: Final = ObjectPut(
     Attributes("application/octet-stream", more=fields.IMPLIED.into(None, True)),
     size=0,
@@ -65,6 +68,33 @@ def _is_unchecked_file_link(link: Link) -> bool:
 def _belongs_to_shared_folder(link: Link, file: Head) -> bool:
     """Whether the file has had its name since a time at which the link's folder is known to have existed."""
     return file.occupied_since_us < link.created_us or file.occupied_since_us <= link.confirmed_us
+
+
+def _may_end_a_file(head: Head) -> bool:
+    """A null version may have replaced a delete marker."""
+    return head.is_marker or head.version == NULL
+
+
+def _versions_of_file(head: Head, heads: list[Head]) -> Iterator[Head]:
+    """`head`, and the older ones among its key's versions (newest first) that are surely of the same file."""
+    place, places = head.place, {old.place for old in heads}
+    for old in [head, *heads]:
+        if old.place > place:
+            continue
+        if old.is_marker:
+            return
+        yield old
+        continued = fields.CONTINUES.of(old.more)
+        if continued and continued in places:
+            place = continued
+        elif continued or _may_end_a_file(old):
+            return
+
+
+def _dates_from(time_us: int, head: Head) -> bool:
+    """Whether a version, or the one that it restores, existed at that time."""
+    continued = fields.CONTINUES.of(head.more)
+    return (counter_of(continued) if continued else head.modified_us) <= time_us
 
 
 class ShareIds:
@@ -111,6 +141,8 @@ class ShareIds:
                 with suppress(Conflict):  # a client has just stored a marker
                     await self._objects.write(link.bucket, key, BytesBody(), _IMPLIED_MARKER)
             if head is None or not head.share_id:
+                if not (new_id or key.endswith(b"/")):
+                    new_id = self._objects.new_share_id().ljust(FILE_ID_BYTES, b"\0")
                 try:
                     head = await self._objects.set_share_id(link.bucket, key, link.version or None, new_id)
                 except NotFound:
@@ -184,14 +216,16 @@ class ShareIds:
         return updated(link, {SHARE_ID: share_id, CONFIRMED: head.occupied_since_us})
 
     async def _is_as_old_as(self, link: Link, head: Head) -> bool:
-        """Whether the file's versions show that it has not been deleted since the link was made."""
-        for old in [head, *await self._newest_versions(link)]:
-            # `occupied_since_us` is the later time only after a restore from a backup.
-            if not old.is_marker and min(old.occupied_since_us, old.modified_us) < link.created_us:
-                return True
-            if old.is_marker or old.version == NULL:  # a null version may have replaced a delete marker
-                break
-        return False
+        """Whether the file's versions show that it had its name when the link was made."""
+        heads = [old for old in await self._newest_versions(link) if old.place <= head.place]
+        # A restore may have brought back a file that was deleted before the link was made.
+        breaks = [old.place for old in heads if _may_end_a_file(old) and old.modified_us < link.created_us]
+        # `occupied_since_us` is the later time only after a restore from a backup.
+        return any(
+            min(old.occupied_since_us, old.modified_us) < link.created_us
+            and old.place >= max(breaks, default=b"")
+            for old in _versions_of_file(head, heads)
+        )
 
     async def _newest_versions(self, link: Link) -> list[Head]:
         page = await self._objects.versions(link.bucket, prefix=link.key, limit=MAX_MARKED)
@@ -240,9 +274,11 @@ class ShareIds:
         if link.is_prefix:
             has_files = not head.is_implied or await self.has_files(link)
             return has_files and not await self._was_reused(link, ending, head)
-        # The id alone is no proof, because 0.36 gave a folder's id to files in it, whatever had their names before.
-        continued = fields.CONTINUES.of(head.more)
-        return (counter_of(continued) if continued else head.modified_us) <= ending.since_us
+        if len(link.share_id) == FILE_ID_BYTES:
+            return True
+        # Another id is no proof, because 0.36 gave a folder's id to files in it, whatever had their names before.
+        versions = _versions_of_file(head, await self._newest_versions(link))
+        return any(old.share_id == link.share_id and _dates_from(ending.since_us, old) for old in versions)
 
     async def _was_reused(self, link: Link, ending: Moving, marker: Head) -> bool:
         """Whether a restored folder also holds files that were stored under its name while it was deleted."""

@@ -16,7 +16,7 @@ from peer.identity.accounts.records import CONFIRMED, Limits, updated
 from peer.objects import fields
 from peer.objects.callers import as_system
 from peer.objects.commit import Commit
-from peer.objects.heads import NEVER, SUSPENDED, Head
+from peer.objects.heads import ENABLED, NEVER, SUSPENDED, Head
 from peer.objects.lifecycle.rules import Lifecycle
 from peer.objects.versions.locks import Lock
 from tests.support.accounts.links import ENDED, Box
@@ -189,7 +189,8 @@ def test_a_link_of_0_36_stays_ended_although_its_folder_has_lost_its_marker(
     assert box.opens(link) == ENDED
 
 
-def test_a_link_of_0_36_ends_if_a_null_version_may_hide_a_deletion(versioned):
+@pytest.mark.parametrize("is_copied", [False, True])
+def test_a_link_of_0_36_ends_if_a_null_version_may_hide_a_deletion(versioned, is_copied):
     box = versioned
     box.put("d/a")
     link = box.share("d/a")
@@ -199,6 +200,89 @@ def test_a_link_of_0_36_ends_if_a_null_version_may_hide_a_deletion(versioned):
     box.delete("d/a")
     box.put("d/a", b"secret")
     box.run(box.objects.set_share_id("box", b"d/a", None, row.share_id))
+    if is_copied:
+        box.copy("d/a", "d/a", version="null")
+    assert box.opens(link) == ENDED
+
+
+def as_made_by_0_36(box: Box) -> None:
+    (row,) = box.run(box.accounts.links.of(box.ann.id))
+    box.run(box.accounts.links.relocate(row, updated(row, {CONFIRMED: 0})))
+
+
+def give_id_of_0_36(box: Box) -> None:
+    box.run(box.objects.set_share_id("box", b"a", None, b"8 bytes!"))
+
+
+@pytest.mark.parametrize("made_by", ["this version", "0.36"])
+@pytest.mark.parametrize("steps", ["restore", "restore put", "unmark put", "restore delete restore"])
+def test_a_link_comes_back_although_its_restored_file_changes_before_the_next_use(versioned, steps, made_by):
+    box = versioned
+    version = box.put("a")
+    if made_by == "0.36":
+        give_id_of_0_36(box)
+    link = box.share("a")
+    if made_by == "0.36":
+        as_made_by_0_36(box)
+    marker = box.delete("a")
+    assert box.opens(link) == ENDED
+    for step in steps.split():
+        if step == "restore":
+            box.copy("a", "a", version=version)
+            version = box.run(box.objects.find("box", b"a")).head.version
+        elif step == "put":
+            box.put("a")
+        else:
+            box.delete("a", version=marker if step == "unmark" else None)
+    assert box.opens(link) == b"old"
+
+
+def test_a_link_of_0_36_to_a_null_version_lives_below_an_older_delete_marker():
+    with closing(Box(False)) as box:
+        box.put("a")
+        box.run(box.objects.buckets.set_versioning("box", ENABLED))
+        box.delete("a")
+        link = box.share("a", version="null")
+        as_made_by_0_36(box)
+        assert box.opens(link) == b"old"
+
+
+def test_a_link_comes_back_with_a_file_from_a_backup_that_is_then_overwritten():
+    with closing(Box(False)) as box:
+        box.put("a")
+        link = box.share("a")
+        saved_id = box.run(box.objects.find("box", b"a")).head.share_id
+        box.delete("a")
+        assert box.opens(link) == ENDED
+        box.put("a")
+        box.run(box.objects.set_share_id("box", b"a", None, saved_id))
+        box.put("a", b"new")
+        assert box.opens(link) == b"new"
+
+
+def test_a_link_of_0_36_gets_no_earlier_file_with_the_same_id_by_a_restore(versioned):
+    box = versioned
+    secret = box.put("a", b"secret")
+    give_id_of_0_36(box)
+    box.delete("a")
+    box.put("a")
+    give_id_of_0_36(box)
+    link = box.share("a")
+    as_made_by_0_36(box)
+    box.delete("a")
+    box.copy("a", "a", version=secret)
+    assert box.opens(link) == ENDED
+
+
+def test_an_ended_link_gets_no_overwritten_namesake_to_which_0_36_gives_its_id(box):
+    box.put("a")
+    give_id_of_0_36(box)
+    link = box.share("a")
+    box.delete("a")
+    for _ in range(2):
+        box.put("a", b"secret")
+    assert box.opens(link) == ENDED
+    give_id_of_0_36(box)
     assert box.opens(link) == ENDED
 
 
