@@ -350,16 +350,16 @@ class Objects:
 
         return await self._update(bucket, key, None, changed)
 
-    def new_share_id(self) -> bytes:
-        return self._env.rng.getrandbits(64).to_bytes(8, "big")
-
-    async def set_share_id(self, bucket: str, key: bytes, version: str | None, share_id: bytes = b"") -> Head:
-        """Give a version a share id in place, by default a random one, unless it has one. This ignores locks and sends no
+    async def set_share_id(
+        self, bucket: str, key: bytes, version: str | None, share_id: bytes, *, replaces: bytes = b""
+    ) -> Head:
+        """Give a version a share id in place, unless it has another than `replaces`. This ignores locks and sends no
         event."""
-        share_id = share_id or self.new_share_id()
-        return await self._update(
-            bucket, key, version, lambda old: old.with_share_id(old.share_id or share_id)
-        )
+
+        def changed(old: Head) -> Head:
+            return old.with_share_id(share_id) if old.share_id == replaces else old
+
+        return await self._update(bucket, key, version, changed)
 
     async def lock(
         self, bucket: str, key: bytes, change: Callable[[Lock], Lock], version: str | None = None, *,

@@ -29,15 +29,15 @@ from peer.objects.listing import list_objects
 from peer.objects.store import DeleteMarker, ObjectPut, Objects
 from peer.objects.upload import BytesBody
 from peer.objects.versions.history import deletion_before
-from peer.replication.ballot import counter_of
 from peer.replication.replica import Replica
 
 SAMPLE_SIZE: Final = 1000
 """A folder is recognised by this many of its first objects."""
 MAX_MARKED: Final = 100
 """So many of a file's newest versions get its id."""
-FILE_ID_BYTES: Final = 9
-"""A new file id is a byte longer than those of folders and of 0.36, which shows that no other file can have it."""
+FOLDER_ID_BYTES: Final = 8
+FILE_ID_BYTES: Final = 16
+"""0.36 gave files short ids, and at times that of their folder. So only a long id belongs to just one file."""
 _IMPLIED_MARKER: Final = ObjectPut(
     Attributes("application/octet-stream", more=fields.IMPLIED.into(None, True)),
     size=0,
@@ -61,8 +61,8 @@ def id_key_of(link: Link) -> bytes:
     return link.key if link.version in ("", NULL) else b""
 
 
-def _is_unchecked_file_link(link: Link) -> bool:
-    return not (link.is_prefix or link.confirmed_us)
+def _has_id_of_0_36(link: Link) -> bool:
+    return not link.is_prefix and len(link.share_id) == FOLDER_ID_BYTES
 
 
 def _belongs_to_shared_folder(link: Link, file: Head) -> bool:
@@ -91,10 +91,19 @@ def _versions_of_file(head: Head, heads: list[Head]) -> Iterator[Head]:
             return
 
 
-def _dates_from(time_us: int, head: Head) -> bool:
-    """Whether a version, or the one that it restores, existed at that time."""
-    continued = fields.CONTINUES.of(head.more)
-    return (counter_of(continued) if continued else head.modified_us) <= time_us
+def _is_as_old_as(link: Link, head: Head, heads: list[Head]) -> bool:
+    """Whether the versions of a file's key (newest first) show that the file had its name when the link was made."""
+    heads = [old for old in heads if old.place <= head.place]
+    # A restore may have brought back a file that was deleted before the link was made.
+    breaks = [old.place for old in heads if _may_end_a_file(old) and old.modified_us < link.created_us]
+    versions = list(_versions_of_file(head, heads))
+    times = {old.place: old.modified_us for old in versions}
+    # The oldest version knows the age of those that are gone. A restore has taken the age of whatever it replaced.
+    if versions and not fields.CONTINUES.of((oldest := versions[-1]).more):
+        times[oldest.place] = min(oldest.modified_us, oldest.occupied_since_us)
+    return any(
+        time_us < link.created_us and place >= max(breaks, default=b"") for place, time_us in times.items()
+    )
 
 
 class ShareIds:
@@ -111,22 +120,21 @@ class ShareIds:
         if not link.share_id:
             with suppress(Full):
                 link = await self.identified(link)
-                if link.share_id and not (link.is_prefix or link.version):
-                    await self._mark_old_versions(link)
+                await self._mark_old_versions(link)
             return link
         with as_system():
             head = await self._head_of(link)  # first, because this refreshes the bucket's record
             if not await self._can_check(link, cached=True):
                 return link
-            if head is not None and head.share_id == link.share_id and _is_unchecked_file_link(link):
-                link = await self._confirmed_file(link, head)
+            if head is not None and _has_id_of_0_36(link) and head.share_id.startswith(link.share_id):
+                link, head = await self._with_long_id(link, head)
             if head is None or head.share_id != link.share_id:
                 if link.is_prefix and not link.lost_files and await self._has_outlived_marker(link):
                     # Only the sweep stores a missing marker, because the files may be about to be deleted, too.
                     is_missing = head is None or head.is_marker
                     return link if is_missing else await self.identified(link, link.share_id)
                 return self._ended(link, head)
-            if link.moving is None or not await self._is_back(link, link.moving, head):
+            if link.moving is None or (link.is_prefix and not await self._is_back(link, link.moving, head)):
                 return link
             return link.revived()
 
@@ -141,14 +149,12 @@ class ShareIds:
                 with suppress(Conflict):  # a client has just stored a marker
                     await self._objects.write(link.bucket, key, BytesBody(), _IMPLIED_MARKER)
             if head is None or not head.share_id:
-                if not (new_id or key.endswith(b"/")):
-                    new_id = self._objects.new_share_id().ljust(FILE_ID_BYTES, b"\0")
+                new_id = new_id or self._random_id(FOLDER_ID_BYTES if link.is_prefix else FILE_ID_BYTES)
                 try:
                     head = await self._objects.set_share_id(link.bucket, key, link.version or None, new_id)
                 except NotFound:
                     return self._ended(link, head)
-            confirmed_us = link.confirmed_us if link.is_prefix else head.occupied_since_us
-            return updated(link, {SHARE_ID: head.share_id, CONFIRMED: confirmed_us})
+            return updated(link, {SHARE_ID: head.share_id})
 
     async def still_opens(self, link: Link, head: Head | None) -> bool:
         """Whether what was just read through a settled link belongs to it. `head`: the object that was read, if any."""
@@ -198,10 +204,10 @@ class ShareIds:
             )
 
     def sweep_rule(self, accounts: Accounts) -> Rule[Link]:
-        """Gives links their ids, before a new file can take the name, and confirms the ids that 0.36 has given."""
+        """Gives links their ids, before a new file can take the name, and replaces those that 0.36 gave to files."""
 
         def is_due(now_us: int, link: Link) -> bool:
-            is_unchecked = not link.share_id or _is_unchecked_file_link(link)
+            is_unchecked = not link.share_id or _has_id_of_0_36(link)
             return bool(id_key_of(link)) and is_unchecked and link.moving is None
 
         async def check(link: Link) -> None:
@@ -209,40 +215,51 @@ class ShareIds:
 
         return Rule(table=accounts.tables.links, over=is_due, update=check)
 
-    async def _confirmed_file(self, link: Link, head: Head) -> Link:
-        """0.36 gave a folder's id to files in it, so an earlier file of this name may have had the same id. Nothing need be
-        left of that folder. So a link that may be older than its file gets an id that no file has, and ends for good."""
-        share_id = link.share_id if await self._is_as_old_as(link, head) else self._objects.new_share_id()
-        return updated(link, {SHARE_ID: share_id, CONFIRMED: head.occupied_since_us})
+    def _random_id(self, size: int) -> bytes:
+        return self._replica.env.rng.getrandbits(8 * size).to_bytes(size, "big")
 
-    async def _is_as_old_as(self, link: Link, head: Head) -> bool:
-        """Whether the file's versions show that it had its name when the link was made."""
-        heads = [old for old in await self._newest_versions(link) if old.place <= head.place]
-        # A restore may have brought back a file that was deleted before the link was made.
-        breaks = [old.place for old in heads if _may_end_a_file(old) and old.modified_us < link.created_us]
-        # `occupied_since_us` is the later time only after a restore from a backup.
-        return any(
-            min(old.occupied_since_us, old.modified_us) < link.created_us
-            and old.place >= max(breaks, default=b"")
-            for old in _versions_of_file(head, heads)
-        )
+    async def _with_long_id(self, link: Link, head: Head) -> tuple[Link, Head]:
+        """Part a link of 0.36 and its file from the other files of that name, which may have the same short id.
+
+        The long id begins with the short one, so that the file's other links find it. A link that may be older than the
+        file gets an id that no file has, and so ends for good."""
+        if not _is_as_old_as(link, head, await self._newest_versions(link)):
+            return updated(link, {SHARE_ID: self._random_id(FILE_ID_BYTES)}), head
+        short = link.share_id
+        with suppress(Full, NotFound):
+            if head.share_id == short:
+                long = short + self._random_id(FILE_ID_BYTES - len(short))
+                head = await self._objects.set_share_id(
+                    link.bucket, link.key, head.version, long, replaces=short
+                )
+            if head.share_id.startswith(short):  # otherwise it has just been replaced
+                link = updated(link, {SHARE_ID: head.share_id})
+                await self._mark_old_versions(link)
+        return link, head
 
     async def _newest_versions(self, link: Link) -> list[Head]:
         page = await self._objects.versions(link.bucket, prefix=link.key, limit=MAX_MARKED)
         return [entry.head for entry in page.entries if entry.key == link.key]
 
     async def _mark_old_versions(self, link: Link) -> None:
-        """Give the earlier versions of a newly shared file its id, so that it stays shared if one becomes current."""
+        """Give the earlier versions of a shared file its id, so that it stays shared if one becomes current."""
 
         async def mark(head: Head) -> None:
             with suppress(NotFound):
-                await self._objects.set_share_id(link.bucket, link.key, head.version, link.share_id)
+                await self._objects.set_share_id(
+                    link.bucket, link.key, head.version, link.share_id, replaces=head.share_id
+                )
 
+        if link.is_prefix or link.version or not link.share_id:
+            return
         with as_system(), suppress(NotFound):
             heads = await self._newest_versions(link)
             if heads and heads[0].share_id == link.share_id:
-                file = deletion_before(heads[0].place, heads)
-                unmarked = [head for head in heads if not (head.is_marker or head.share_id)]
+                file, replaced = (
+                    deletion_before(heads[0].place, heads),
+                    (b"", link.share_id[:FOLDER_ID_BYTES]),
+                )
+                unmarked = [head for head in heads if not head.is_marker and head.share_id in replaced]
                 await in_batches(mark, [old for old in unmarked if deletion_before(old.place, heads) == file])
 
     async def _can_check(self, link: Link, *, cached: bool = False) -> bool:
@@ -269,16 +286,10 @@ class ShareIds:
         files = await self.files(link.bucket, id_key_of(link), SAMPLE_SIZE)
         return any(_belongs_to_shared_folder(link, head) for head in files)
 
-    async def _is_back(self, link: Link, ending: Moving, head: Head) -> bool:
-        """Whether an object with the id of an ended link is its restored file or folder."""
-        if link.is_prefix:
-            has_files = not head.is_implied or await self.has_files(link)
-            return has_files and not await self._was_reused(link, ending, head)
-        if len(link.share_id) == FILE_ID_BYTES:
-            return True
-        # Another id is no proof, because 0.36 gave a folder's id to files in it, whatever had their names before.
-        versions = _versions_of_file(head, await self._newest_versions(link))
-        return any(old.share_id == link.share_id and _dates_from(ending.since_us, old) for old in versions)
+    async def _is_back(self, link: Link, ending: Moving, marker: Head) -> bool:
+        """Whether a marker with the id of an ended link is that of its restored folder."""
+        has_files = not marker.is_implied or await self.has_files(link)
+        return has_files and not await self._was_reused(link, ending, marker)
 
     async def _was_reused(self, link: Link, ending: Moving, marker: Head) -> bool:
         """Whether a restored folder also holds files that were stored under its name while it was deleted."""

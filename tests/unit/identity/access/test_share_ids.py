@@ -12,7 +12,7 @@ from atoll.errors import Full
 from peer.base.times import iso_time
 from peer.identity.access import shared_folders
 from peer.identity.access.share_ids import ShareIds
-from peer.identity.accounts.records import CONFIRMED, Limits, updated
+from peer.identity.accounts.records import Limits
 from peer.objects import fields
 from peer.objects.callers import as_system
 from peer.objects.commit import Commit
@@ -32,6 +32,13 @@ def box(request):
 def versioned():
     with closing(Box(True)) as cluster:
         yield cluster
+
+
+def give_id_of_0_36(
+    box: Box, key: str = "a", share_id: bytes = b"8 bytes!", version: str | None = None
+) -> None:
+    """A link that is then made to the file is as 0.36 has left it, until its first use."""
+    box.run(box.objects.set_share_id("box", key.encode(), version, share_id))
 
 
 def test_a_link_to_the_null_version_ends_with_it():
@@ -128,15 +135,16 @@ def test_a_link_of_0_36_opens_only_a_file_that_is_surely_its_own(
         box.put("d/e/a", content)
         if has_folder_id:
             share_id = box.run(box.objects.find("box", b"d/")).head.share_id
-            box.run(box.objects.set_share_id("box", b"d/e/a", None, share_id))
+            give_id_of_0_36(box, "d/e/a", share_id)
+        elif not link:
+            give_id_of_0_36(box, "d/e/a")
 
+    link = ""
     folder = box.share("d/")
     with monkeypatch.context() as release:
         release.setattr(Head, "overwriting", lambda new, old: new)
         store(b"own")
         link = box.share("d/e/a")
-        (row,) = [one for one in box.run(box.accounts.links.of(box.ann.id)) if not one.is_prefix]
-        box.run(box.accounts.links.relocate(row, updated(row, {CONFIRMED: 0})))
         if history == "namesake":
             box.delete("d/e/a")
         if history != "unchanged":
@@ -173,9 +181,6 @@ def test_a_link_of_0_36_stays_ended_although_its_folder_has_lost_its_marker(
     folder_id = box.run(box.objects.find("box", b"d/")).head.share_id
     store(b"own")
     link = box.share("d/a")
-    if not is_end_recorded:
-        (row,) = [one for one in box.run(box.accounts.links.of(box.ann.id)) if not one.is_prefix]
-        box.run(box.accounts.links.relocate(row, updated(row, {CONFIRMED: 0})))
     box.delete("d/a")
     assert not is_end_recorded or box.opens(link) == ENDED
     store(b"secret")
@@ -193,25 +198,15 @@ def test_a_link_of_0_36_stays_ended_although_its_folder_has_lost_its_marker(
 def test_a_link_of_0_36_ends_if_a_null_version_may_hide_a_deletion(versioned, is_copied):
     box = versioned
     box.put("d/a")
+    give_id_of_0_36(box, "d/a")
     link = box.share("d/a")
-    (row,) = box.run(box.accounts.links.of(box.ann.id))
-    box.run(box.accounts.links.relocate(row, updated(row, {CONFIRMED: 0})))
     box.run(box.objects.buckets.set_versioning("box", SUSPENDED))
     box.delete("d/a")
     box.put("d/a", b"secret")
-    box.run(box.objects.set_share_id("box", b"d/a", None, row.share_id))
+    give_id_of_0_36(box, "d/a")
     if is_copied:
         box.copy("d/a", "d/a", version="null")
     assert box.opens(link) == ENDED
-
-
-def as_made_by_0_36(box: Box) -> None:
-    (row,) = box.run(box.accounts.links.of(box.ann.id))
-    box.run(box.accounts.links.relocate(row, updated(row, {CONFIRMED: 0})))
-
-
-def give_id_of_0_36(box: Box) -> None:
-    box.run(box.objects.set_share_id("box", b"a", None, b"8 bytes!"))
 
 
 @pytest.mark.parametrize("made_by", ["this version", "0.36"])
@@ -222,8 +217,6 @@ def test_a_link_comes_back_although_its_restored_file_changes_before_the_next_us
     if made_by == "0.36":
         give_id_of_0_36(box)
     link = box.share("a")
-    if made_by == "0.36":
-        as_made_by_0_36(box)
     marker = box.delete("a")
     assert box.opens(link) == ENDED
     for step in steps.split():
@@ -242,8 +235,8 @@ def test_a_link_of_0_36_to_a_null_version_lives_below_an_older_delete_marker():
         box.put("a")
         box.run(box.objects.buckets.set_versioning("box", ENABLED))
         box.delete("a")
+        give_id_of_0_36(box, version="null")
         link = box.share("a", version="null")
-        as_made_by_0_36(box)
         assert box.opens(link) == b"old"
 
 
@@ -260,18 +253,60 @@ def test_a_link_comes_back_with_a_file_from_a_backup_that_is_then_overwritten():
         assert box.opens(link) == b"new"
 
 
-def test_a_link_of_0_36_gets_no_earlier_file_with_the_same_id_by_a_restore(versioned):
+@pytest.mark.parametrize("is_used", [False, True])
+@pytest.mark.parametrize("way", ["restore", "delete and restore", "remove what is newer"])
+def test_a_link_of_0_36_gets_no_earlier_file_with_the_same_id(versioned, way, is_used):
     box = versioned
     secret = box.put("a", b"secret")
     give_id_of_0_36(box)
-    box.delete("a")
+    newer = [box.delete("a"), box.put("a")]
+    give_id_of_0_36(box)
+    link = box.share("a")
+    if is_used or way == "remove what is newer":  # that leaves no trace, so only an earlier check helps
+        assert box.opens(link) == b"old"
+    if way == "remove what is newer":
+        for version in newer:
+            box.delete("a", version=version)
+    else:
+        if way == "delete and restore":
+            box.delete("a")
+        box.copy("a", "a", version=secret)
+    assert box.opens(link) == ENDED
+
+
+def test_all_links_of_0_36_to_a_file_keep_it_and_its_earlier_versions(versioned):
+    box = versioned
+    box.put("a", b"first")
+    give_id_of_0_36(box)
+    links = [box.share("a") for _ in range(3)]
+    second = box.put("a", b"second")
+    assert box.opens(links[0]) == box.opens(links[1]) == b"second"
+    box.delete("a", version=second)
+    assert [box.opens(link) for link in links] == [b"first"] * 3
+
+
+@pytest.mark.parametrize("is_namesake", [False, True])
+def test_a_link_of_0_36_is_checked_before_it_follows_a_rename(box, is_namesake):
     box.put("a")
     give_id_of_0_36(box)
     link = box.share("a")
-    as_made_by_0_36(box)
-    box.delete("a")
-    box.copy("a", "a", version=secret)
-    assert box.opens(link) == ENDED
+    if is_namesake:
+        box.delete("a")
+        box.put("a", b"secret")
+        give_id_of_0_36(box)
+    assert box.ask("MOVE", "/dav/box/a", destination="/dav/box/b").status == 201
+    assert box.opens(link) == (ENDED if is_namesake else b"old")
+
+
+def test_a_link_of_0_36_works_on_full_disks(box, monkeypatch):
+    async def full(*_, **__):
+        raise Full("no room")
+
+    box.put("a")
+    give_id_of_0_36(box)
+    link = box.share("a")
+    monkeypatch.setattr(box.objects, "set_share_id", full)
+    assert box.opens(link) == b"old"
 
 
 def test_an_ended_link_gets_no_overwritten_namesake_to_which_0_36_gives_its_id(box):
