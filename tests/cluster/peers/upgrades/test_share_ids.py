@@ -50,3 +50,37 @@ def test_the_sweep_ties_the_links_of_an_older_ring_to_their_files(tmp_path: Path
         world.start(1)
         world.wait_ready(1)
         assert answers() == {410}
+
+
+@pytest.mark.slow
+def test_the_upgrade_ends_the_link_to_which_the_release_gave_a_namesake(tmp_path: Path) -> None:
+    release = earlier_code(tmp_path / "earlier", LEVEL)
+    with ClusterWorld(tmp_path / "peers", options=["--partition-power", "8"], code=release) as world:
+
+        def answers(path: str) -> list[bytes | int]:
+            """Peer 0, which is upgraded first, is asked first."""
+            got = [world.call("GET", path, peer=peer, authorised=False) for peer in range(3)]
+            return [answer.body if answer.status == 200 else answer.status for answer in got]
+
+        with world.client() as client:
+            client.create_bucket("box")
+            for key in ("kept", "d/other", "d/scan"):
+                client.put("box", key, b"own")
+            client.share(
+                "box", prefix="d/"
+            )  # its id goes to the last file, and after each deletion to another
+            kept, ended = (urlsplit(client.share("box", key).url).path for key in ("kept", "d/scan"))
+            client.delete("box", "d/scan")
+            client.put("box", "d/scan", b"secret")
+            client.delete("box", "d/other")
+        assert answers(ended) == [b"secret"] * 3
+
+        replace_code(world, 0, None)
+        assert answers(ended)[0] == 410 and answers(kept) == [b"own"] * 3
+        with world.client(1) as client:
+            client.put("box", "kept", b"new")
+            made_in_between = urlsplit(client.share("box", "kept").url).path
+        for peer in (1, 2):
+            assert answers(kept) == answers(made_in_between) == [b"new"] * 3
+            replace_code(world, peer, None)
+        assert answers(kept) == answers(made_in_between) == [b"new"] * 3 and answers(ended) == [410] * 3
