@@ -28,9 +28,12 @@ FIRST_SEED = {"noted_ignored": 1, "read_before_listing": 1}
 def test_a_short_run_under_faults(encrypting: float, folder_bytes: int) -> None:
     """Goal (BACKUP-1, BACKUP-2): claims are true, files are pruned but not too early, and the backup ends complete."""
     options = BackupOptions(peers=3, faulty_s=25.0, operations=0, keep_s=12)
-    seed = 1  # not every short run prunes
-    result = run_backup_seed(seed, replace(options, encrypting=encrypting, folder_bytes=(folder_bytes,)))
-    assert result.problems == [] and result.safeguards["claims"] and result.safeguards["pruned"]
+    for seed in range(1, 30):  # few short runs prune, and any change of the schedule changes which
+        result = run_backup_seed(seed, replace(options, encrypting=encrypting, folder_bytes=(folder_bytes,)))
+        assert result.problems == [] and result.safeguards["claims"], seed
+        if result.safeguards["pruned"]:
+            return
+    pytest.fail("no run has pruned")
 
 
 @pytest.mark.slow
