@@ -29,7 +29,7 @@ def relay(devices: list[int]) -> None:
             for line in lines:
                 settings |= json.loads(line)
             ready.remove(0)
-        due_s, loss, offline = time.monotonic() + settings["delay_s"], settings["loss"], settings["offline"]
+        delay_s, loss, offline = settings["delay_s"], settings["loss"], settings["offline"]
         for device in ready:
             with suppress(BlockingIOError):
                 for _ in range(64):
@@ -37,7 +37,7 @@ def relay(devices: list[int]) -> None:
                     source, home = packet[SOURCE] - 1, packet[DESTINATION] - 1
                     is_lost = source in offline or home in offline or (loss and random.random() < loss)
                     if packet[0] >> 4 == 4 and 0 <= home < len(devices) and not is_lost:
-                        queue.append((due_s, devices[home], packet))
+                        queue.append((time.monotonic() + delay_s, devices[home], packet))
         now_s = time.monotonic()
         while queue and queue[0][0] <= now_s:
             with suppress(OSError):

@@ -1,6 +1,7 @@
 """Status, alerts, removal and consistency on real machines whose internet lines are full, lossy or interrupted."""
 
 import os
+import re
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
@@ -54,6 +55,14 @@ class Homes:
         return self.world.machines[0].json_of("/v1/cluster")["epoch"]
 
 
+def all_have_met(world: MachineWorld) -> bool:
+    """A machine's status is that of one of its peers. Another may hear of a new peer only at its next gossip exchange."""
+    peers = sum(len(machine.disks) for machine in world.machines)
+    logs = "".join(machine.log for machine in world.machines)
+    met = set(re.findall(r"(\S+): peer (\S+) \S+ is alive", logs))
+    return len(met) >= peers * (peers - 1)
+
+
 @contextmanager
 def with_alerts(directory: Path, *, at_once: bool = True) -> Iterator[Homes]:
     """Each home has a receiver of its own on its LAN, so that it can alert while it is offline. Unless `at_once`, the
@@ -66,6 +75,7 @@ def with_alerts(directory: Path, *, at_once: bool = True) -> Iterator[Homes]:
             hooks.append(stack.enter_context(Hook(f"{prefix}.{int(last) - 1}")))
             machine.options += ["--alert", hooks[-1].url] * at_once
         stack.enter_context(world)
+        wait_until(lambda: all_have_met(world), "each peer has heard of all others")
         for machine, hook in zip(world.machines, hooks, strict=True):
             machine.options += ["--alert", hook.url] * (not at_once)
         yield Homes(net, world, hooks)
