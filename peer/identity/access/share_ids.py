@@ -46,14 +46,6 @@ _IMPLIED_MARKER: Final = ObjectPut(
 )
 
 
-def folders_above(key: bytes) -> list[bytes]:
-    """`a/` and `a/b/` for `a/b/c`, and for `a/b/` itself."""
-    folders, end = [], 0
-    while end := key.find(b"/", end) + 1:
-        folders.append(key[:end])
-    return folders
-
-
 def id_key_of(link: Link) -> bytes:
     """The key of the object that has the link's id; b"" if the link needs none."""
     if link.is_prefix:
@@ -219,22 +211,24 @@ class ShareIds:
         return self._replica.env.rng.getrandbits(8 * size).to_bytes(size, "big")
 
     async def _with_long_id(self, link: Link, head: Head) -> tuple[Link, Head]:
-        """Part a link of 0.36 and its file from the other files of that name, which may have the same short id.
+        """Separate a link of 0.36 and its file from other files of that name, which may have the same short id.
 
         The long id begins with the short one, so that the file's other links find it. A link that may be older than the
         file gets an id that no file has, and so ends for good."""
+        short = link.share_id
+        if head.share_id == short:  # first, because another version may become current meanwhile
+            long = short + self._random_id(FILE_ID_BYTES - len(short))
+            with suppress(Full, NotFound):
+                head = await self._objects.set_share_id(
+                    link.bucket, link.key, link.version or None, long, replaces=short
+                )
+        if not head.share_id.startswith(short):
+            return link, head
         if not _is_as_old_as(link, head, await self._newest_versions(link)):
             return updated(link, {SHARE_ID: self._random_id(FILE_ID_BYTES)}), head
-        short = link.share_id
-        with suppress(Full, NotFound):
-            if head.share_id == short:
-                long = short + self._random_id(FILE_ID_BYTES - len(short))
-                head = await self._objects.set_share_id(
-                    link.bucket, link.key, head.version, long, replaces=short
-                )
-            if head.share_id.startswith(short):  # otherwise it has just been replaced
-                link = updated(link, {SHARE_ID: head.share_id})
-                await self._mark_old_versions(link)
+        link = updated(link, {SHARE_ID: head.share_id})
+        with suppress(Full):
+            await self._mark_old_versions(link)
         return link, head
 
     async def _newest_versions(self, link: Link) -> list[Head]:
@@ -255,10 +249,8 @@ class ShareIds:
         with as_system(), suppress(NotFound):
             heads = await self._newest_versions(link)
             if heads and heads[0].share_id == link.share_id:
-                file, replaced = (
-                    deletion_before(heads[0].place, heads),
-                    (b"", link.share_id[:FOLDER_ID_BYTES]),
-                )
+                file = deletion_before(heads[0].place, heads)
+                replaced = b"", link.share_id[:FOLDER_ID_BYTES]
                 unmarked = [head for head in heads if not head.is_marker and head.share_id in replaced]
                 await in_batches(mark, [old for old in unmarked if deletion_before(old.place, heads) == file])
 

@@ -22,7 +22,7 @@ from typing import Final, NamedTuple
 
 from atoll.errors import AtollError, Conflict, Full, NotFound
 from peer.base.jobs.workers import Job
-from peer.identity.access.share_ids import ShareIds, folders_above, id_key_of
+from peer.identity.access.share_ids import ShareIds, id_key_of
 from peer.identity.accounts.records import Link
 from peer.identity.accounts.service import Accounts
 from peer.objects.buckets import MAX_LISTED
@@ -42,6 +42,14 @@ LOOK_EVERY_S: Final = 30.0
 """The shortest time between two rounds. An idle sweep starts one only once a minute."""
 MAX_NOTED: Final = 2000
 FOLDERS_PER_STEP: Final = 32
+
+
+def folders_above(key: bytes) -> list[bytes]:
+    """`a/` and `a/b/` for `a/b/c`, and for `a/b/` itself."""
+    folders, end = [], 0
+    while end := key.find(b"/", end) + 1:
+        folders.append(key[:end])
+    return folders
 
 
 class Folder(NamedTuple):

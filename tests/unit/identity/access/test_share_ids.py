@@ -298,6 +298,19 @@ def test_a_link_of_0_36_is_checked_before_it_follows_a_rename(box, is_namesake):
     assert box.opens(link) == (ENDED if is_namesake else b"old")
 
 
+def test_a_link_of_0_36_survives_an_overwrite_during_its_check(box, monkeypatch):
+    async def overwrite_first(*args, **more):
+        monkeypatch.undo()
+        await box.store("a", b"new")
+        return await box.objects.set_share_id(*args, **more)
+
+    box.put("a")
+    give_id_of_0_36(box)
+    link = box.share("a")
+    monkeypatch.setattr(box.objects, "set_share_id", overwrite_first)
+    assert box.opens(link) == box.opens(link) == b"new"
+
+
 def test_a_link_of_0_36_works_on_full_disks(box, monkeypatch):
     async def full(*_, **__):
         raise Full("no room")
